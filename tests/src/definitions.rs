@@ -1,7 +1,10 @@
 //! Generates unusual collections, indexes and views that a server accepts, from a seed.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use bson::{Bson, DateTime, Document, RawDocumentBuf, doc};
+use mongodb::error::ErrorKind;
 use mongodb::{Client, Database};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -39,9 +42,9 @@ pub async fn define(client: &Client, rng: &mut StdRng, round: usize, count: usiz
     for n in 0..count {
         let database = client.database(&format!("odd{}", n % 3));
         let name = format!("{} {round}.{n}", name(rng));
-        while let Err(why) = create(&database, rng, &name, kinds).await {
+        while let Some(why) = create(&database, rng, &name, kinds).await? {
             refused += 1;
-            ensure!(refused < count * 4, "the server refuses nearly everything: {why:#}");
+            ensure!(refused < count * 4, "the server refuses nearly everything: {why}");
         }
     }
     Ok(())
@@ -60,7 +63,8 @@ pub async fn change(client: &Client, rng: &mut StdRng) -> Result<()> {
             .iter()
             .filter_map(|collection| collection.as_document()?.get_str("name").ok())
             .filter(|name| !name.starts_with("system."));
-        for name in names {
+        // The order of a listing differs from run to run, and a seed must always give the same changes.
+        for name in names.collect::<BTreeSet<_>>() {
             let index = |change: Document| {
                 let mut index = doc! { "name": "i0" };
                 index.extend(change);
@@ -80,20 +84,22 @@ pub async fn change(client: &Client, rng: &mut StdRng) -> Result<()> {
                 10 => doc! { "collMod": name, "cappedSize": rng.gen_range(1..100_000) },
                 _ => doc! { "dropIndexes": name, "index": "i1" },
             };
-            changed += usize::from(send(&database, &change).await.is_ok());
+            changed += usize::from(refusal(&database, &change).await?.is_none());
         }
     }
     ensure!(changed > 0, "no definition could be changed");
     Ok(())
 }
 
-async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds) -> Result<()> {
+/// Creates a collection or view, or returns why another definition is needed.
+async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds) -> Result<Option<String>> {
     let all = kinds == Kinds::All;
     let mut create = doc! { "create": name };
     let kind = rng.gen_range(0..if all { 10 } else { 7 });
     match kind {
         0 => {
-            let others = database.list_collection_names().await?;
+            let mut others = database.list_collection_names().await?;
+            others.sort();
             let on = others.choose(rng).cloned().unwrap_or_else(|| "nothing".to_owned());
             create.extend(doc! { "viewOn": on, "pipeline": [{ "$match": filter(rng) }, { "$addFields": { "x": { "$literal": value(rng) } } }] });
         }
@@ -132,11 +138,11 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
         create.insert("storageEngine", engine);
     }
     if !all && is_beyond_dumps(&create) {
-        return create_again("no dump can express it");
+        return Ok(Some("no dump can express it".to_owned()));
     }
-    send(database, &create).await?;
-    if kind == 0 {
-        return Ok(());
+    let refused = refusal(database, &create).await?;
+    if kind == 0 || refused.is_some() {
+        return Ok(refused);
     }
     let mut documents: Vec<Document> = (0..rng.gen_range(0..40)).map(|n| document(rng, n, kind)).collect();
     if !all && create.contains_key("capped") {
@@ -147,17 +153,18 @@ async fn create(database: &Database, rng: &mut StdRng, name: &str, kinds: Kinds)
         let insert =
             doc! { "insert": name, "documents": documents, "ordered": false, "bypassDocumentValidation": true };
         // Some collections refuse some of these documents.
-        let inserted = send(database, &insert).await;
-        inserted.unwrap_or_else(|why| eprintln!("no documents: {why:#}"));
+        if let Some(why) = refusal(database, &insert).await? {
+            eprintln!("no documents: {why}");
+        }
     }
     for n in 0..rng.gen_range(0..5) {
         let index = index(rng, n, kind == 8);
         if all || !is_beyond_dumps(&index) {
             // Some indexes conflict with others, or with the documents.
-            _ = send(database, &doc! { "createIndexes": name, "indexes": [index] }).await;
+            refusal(database, &doc! { "createIndexes": name, "indexes": [index] }).await?;
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn has_inner_timestamp(document: &Document) -> bool {
@@ -175,13 +182,16 @@ fn is_beyond_dumps(definition: &Document) -> bool {
         .any(|part| text.contains(part))
 }
 
-fn create_again(why: &str) -> Result<()> {
-    anyhow::bail!("{why}")
-}
-
-async fn send(database: &Database, command: &Document) -> Result<()> {
-    let done = database.run_raw_command(in_other_text(command)?).await;
-    done.map(drop).with_context(|| format!("{command}"))
+/// Sends a command, and returns why the server refused it, if it did. Fails if the server is gone: each further command
+/// would wait a minute for it.
+async fn refusal(database: &Database, command: &Document) -> Result<Option<String>> {
+    match database.run_raw_command(in_other_text(command)?).await {
+        Ok(_) => Ok(None),
+        Err(error) if matches!(*error.kind, ErrorKind::Io(_) | ErrorKind::ServerSelection { .. }) => {
+            Err(error).with_context(|| format!("the server is gone after {command}"))
+        }
+        Err(error) => Ok(Some(format!("{command}: {error}"))),
+    }
 }
 
 fn name(rng: &mut StdRng) -> String {
@@ -260,7 +270,9 @@ fn index(rng: &mut StdRng, n: usize, is_series: bool) -> Document {
         6 => doc! { "b.c": -1, meta: 1 },
         _ => doc! { *["a", "b", "größe", "n~~~me"].choose(rng).unwrap_or(&"a"): *[1, -1].choose(rng).unwrap_or(&1) },
     };
-    let mut index = doc! { "key": key, "name": format!("i{n}") };
+    // Mongod 6.0.27 aborts when `collMod` gives a wildcard index an expiry, which `change` does to `i0`.
+    let prefix = if n == 0 && key.contains_key("$**") { "w" } else { "i" };
+    let mut index = doc! { "key": key, "name": format!("{prefix}{n}") };
     let options = [
         doc! { "unique": true },
         doc! { "sparse": true },
