@@ -12,6 +12,7 @@ use headwater_oplog::collection::{is_temporary, shows_mixed_schema};
 use headwater_oplog::diff::DiffFault;
 use headwater_oplog::raw;
 use headwater_oplog::record::Record;
+use headwater_protocol::agent::CollectionMeta;
 
 use crate::live::is_users;
 use crate::memtable::Table;
@@ -87,6 +88,22 @@ pub struct Definition {
     pub next_place: u64,
     /// Its layers, bottom first.
     pub layers: Vec<Layer>,
+}
+
+impl Definition {
+    /// A collection as the source lists it, without documents.
+    pub(crate) fn empty(meta: &CollectionMeta) -> Definition {
+        let raw = |document: &bson::RawDocumentBuf| Bytes::copy_from_slice(document.as_bytes());
+        Definition {
+            uuid: meta.uuid,
+            namespace: Namespace::new(&meta.db, &meta.name),
+            options: raw(&meta.options),
+            indexes: meta.indexes.iter().map(raw).collect(),
+            mixed_schema: false,
+            next_place: 0,
+            layers: Vec::new(),
+        }
+    }
 }
 
 impl Collection {

@@ -3,13 +3,14 @@
 mod count;
 mod effects;
 mod jobs;
+mod repairs;
 #[cfg(test)]
 mod tests;
 mod trim;
 mod unknown;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
@@ -17,10 +18,11 @@ use headwater_oplog::effect::Effect;
 use headwater_oplog::entry;
 use headwater_oplog::interpret::{Interpreter, Lookahead};
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::record::{Record, ResolvedRecord};
+use headwater_oplog::record::Record;
 use headwater_oplog::version::SourceVersion;
 use headwater_protocol::agent::CollectionMeta;
 use headwater_store::blocks::Blocks;
+use parking_lot::Mutex;
 
 use crate::audit::{self, Audited};
 use crate::build::Built;
@@ -29,6 +31,7 @@ use crate::collection::{Collection, Definition, Tally};
 use crate::error::{HeadError, HeadFault};
 use crate::image::{self, Image};
 use crate::live::Live;
+use crate::repair::Corrections;
 use crate::scan::{self, Digest, Scan};
 use crate::stack;
 
@@ -71,6 +74,8 @@ pub struct Head {
     broken: bool,
     /// Collections that entries changed and that are not here; see [`Head::take_unknown`].
     unknown: UnknownCollections,
+    /// The repair that follows the entries; see [`Head::begin_repair`].
+    repair: Weak<Mutex<Corrections>>,
     /// The effects of the current entry. The vector is kept to reuse its allocation.
     effects: Vec<Effect>,
 }
@@ -104,6 +109,7 @@ impl Head {
             next_generation: 0,
             broken: false,
             unknown: UnknownCollections::default(),
+            repair: Weak::new(),
             effects: Vec::new(),
         })
     }
@@ -143,15 +149,10 @@ impl Head {
 
     /// Adds a collection of an initial sync.
     pub fn add_collection(&mut self, meta: &CollectionMeta, built: Built) {
-        let raw = |document: &bson::RawDocumentBuf| Bytes::copy_from_slice(document.as_bytes());
         self.insert(Definition {
-            uuid: meta.uuid,
-            namespace: headwater_model::Namespace::new(&meta.db, &meta.name),
-            options: raw(&meta.options),
-            indexes: meta.indexes.iter().map(raw).collect(),
-            mixed_schema: false,
             next_place: built.next_place,
             layers: built.layer.into_iter().collect(),
+            ..Definition::empty(meta)
         });
     }
 
@@ -194,6 +195,12 @@ impl Head {
     /// Whether the source can be read as it was at an earlier cluster time. Servers can from 5.0 on.
     pub fn source_reads_the_past(&self) -> bool {
         self.interpreter.source().logs_capped_overflow()
+    }
+
+    /// Whether the head may have documents of this collection that the source has removed without an entry; see
+    /// [`Head::trim_capped`].
+    pub fn awaits_trim(&self, collection: &Collection) -> bool {
+        collection.is_capped() && (!self.interpreter.source().logs_capped_overflow() || !collection.held.is_empty())
     }
 
     /// The collections whose documents were changed since the last call, although the head does not have them. Such
@@ -342,13 +349,7 @@ impl Head {
 
     /// One document.
     pub async fn get(&self, uuid: CollectionUuid, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
-        let Some(record) = scan::known(&self.blocks, self.known(uuid)?, key).await? else {
-            return Ok(None);
-        };
-        Ok(match stack::settled(uuid, &key.0, record)? {
-            ResolvedRecord::Document { doc, .. } => Some(doc),
-            ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
-        })
+        scan::document(&self.blocks, self.known(uuid)?, key).await
     }
 
     /// Stores a missing document that was fetched from the source. Returns whether it was needed.

@@ -22,6 +22,7 @@ pub mod live;
 pub mod live_blocks;
 pub mod memtable;
 pub mod merge;
+pub mod repair;
 pub mod scan;
 mod sort_key;
 mod stack;
@@ -37,7 +38,8 @@ pub use flush::{FlushJob, FlushResult};
 pub use head::{Begin, Count, Head, Keep, Purges, UnknownCollection};
 pub use image::{Image, ImageJob, Totals};
 pub use live::Live;
-pub use scan::{Digest, Scan, Scanned};
+pub use repair::Repair;
+pub use scan::{Digest, Lookup, Scan, Scanned};
 
 #[cfg(test)]
 mod test_support;

@@ -86,6 +86,51 @@ impl Scan {
     }
 }
 
+/// Some documents of a collection as they were at one position; entries applied later do not show.
+pub struct Lookup {
+    blocks: Arc<dyn Blocks>,
+    /// All layers, and of the tables only the records of these documents.
+    collection: Collection,
+}
+
+impl Lookup {
+    pub(crate) fn new(blocks: &Arc<dyn Blocks>, of: &Collection, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
+        let mut collection = Collection::new(of.definition(), of.generation);
+        for table in of.frozen.iter().map(Arc::as_ref).chain([&of.active]) {
+            for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
+                let put = collection.put(key.0.clone(), record.clone());
+                put.map_err(|fault| HeadError::Change {
+                    collection: of.uuid(),
+                    key: key.clone(),
+                    fault,
+                })?;
+            }
+        }
+        let blocks = blocks.clone();
+        Ok(Lookup { blocks, collection })
+    }
+
+    /// One of the documents that this lookup was made for.
+    pub async fn get(&self, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
+        document(&self.blocks, &self.collection, key).await
+    }
+}
+
+/// One document, with its pending changes applied.
+pub(crate) async fn document(
+    blocks: &Arc<dyn Blocks>,
+    collection: &Collection,
+    key: &DocumentKey,
+) -> Result<Option<Bytes>, HeadError> {
+    let Some(record) = known(blocks, collection, key).await? else {
+        return Ok(None);
+    };
+    Ok(match stack::settled(collection.uuid(), &key.0, record)? {
+        ResolvedRecord::Document { doc, .. } => Some(doc),
+        ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
+    })
+}
+
 /// The stack of a collection, merged, in the order of keys, starting at `from`.
 pub(crate) fn merged(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Option<DocumentKey>) -> Merge<Record> {
     let from = from.map(|key| key.0);

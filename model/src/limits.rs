@@ -150,6 +150,23 @@ pub const CHECK_FINDINGS_KEPT: usize = 20;
 pub const FINDING_MAX_BYTES: usize = 512;
 /// Damaged objects of one replica set that are listed one by one.
 pub const DAMAGE_KEPT_PER_SET: usize = 256;
+/// A range that is compared with the source ends after this many bytes, which both sides read within a second…
+pub const COMPARED_RANGE_BYTES: u64 = 8 * MIB as u64;
+/// …or after this many documents, which take as long if they are small.
+pub const COMPARED_RANGE_DOCUMENTS: usize = 20_000;
+/// The most documents of a range that cannot end earlier, or of which the source has far more than the backup. Each
+/// takes about 300 bytes of memory while the differences are searched.
+pub const COMPARED_RANGE_MAX_DOCUMENTS: usize = 500_000;
+/// The longest `_id` at which a range ends: it is part of a command that reports the progress.
+pub const COMPARED_BOUND_MAX_BYTES: usize = 1024;
+/// The most bytes of one answer of an agent to a comparison: enough for the largest range with `_id`s of 200 bytes.
+pub const COMPARED_ANSWER_MAX_BYTES: usize = 128 * MIB;
+/// Copies from the source wait in memory until they have this size, which fits into the memtable; then they take effect.
+pub const REPAIR_BYTES: u64 = 64 * MIB as u64;
+/// The most bytes that one comparison copies again. For more, an initial sync is faster.
+pub const REPAIRED_MAX_BYTES: u64 = 16 * REPAIR_BYTES;
+/// Repairs of one replica set that are kept: more than one a day for the longest point-in-time window, which is a year.
+pub const REPAIRS_KEPT_PER_SET: usize = 512;
 /// Alerts that are kept, open ones included.
 pub const ALERTS_KEPT: usize = 500;
 /// Holds of one deployment that are kept, released ones included.

@@ -55,6 +55,9 @@ impl Head {
     }
 
     fn apply_effect(&mut self, at: Optime, effect: Effect) -> Result<(), DiffFault> {
+        if let Some(repair) = self.repair.upgrade() {
+            repair.lock().follow(subject(&effect), &effect);
+        }
         if self.is_counted(&effect) {
             return Ok(());
         }
@@ -168,7 +171,7 @@ impl Head {
     }
 
     /// Gives a collection another name and other options.
-    fn redefine(&mut self, uuid: CollectionUuid, namespace: Namespace, options: Bytes) {
+    pub(super) fn redefine(&mut self, uuid: CollectionUuid, namespace: Namespace, options: Bytes) {
         let Some(mut changed) = self.collections.remove(&uuid) else {
             return;
         };

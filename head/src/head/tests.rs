@@ -3,5 +3,6 @@
 mod model;
 mod newer_servers;
 mod part;
+mod repairs;
 mod scenarios;
 mod upgrade;

@@ -118,6 +118,9 @@ impl Head {
             return Ok(());
         };
         for key in keys {
+            if let Some(repair) = self.repair.upgrade() {
+                repair.lock().change(uuid, &key, || Record::Deleted);
+            }
             let put = collection.put(key.0.clone(), Record::Deleted);
             let grown = put.map_err(|fault| HeadError::Change {
                 collection: uuid,

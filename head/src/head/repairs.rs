@@ -1,0 +1,84 @@
+//! The head's part in a repair; see [`crate::repair`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_model::CollectionUuid;
+use headwater_oplog::effect::Effect;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::record::Record;
+use headwater_protocol::agent::CollectionMeta;
+
+use super::Head;
+use crate::collection::{Definition, is_capped};
+use crate::error::{HeadError, HeadFault};
+use crate::repair::Repair;
+use crate::scan::Lookup;
+
+impl Head {
+    /// Begins a repair without corrections, in place of any earlier one.
+    pub fn begin_repair(&mut self) -> Repair {
+        let repair = Repair(Arc::default());
+        self.repair = Arc::downgrade(&repair.0);
+        repair
+    }
+
+    /// Whether the repair has followed every entry of this head. Otherwise it must not be used.
+    pub fn is_followed_by(&self, repair: &Repair) -> bool {
+        self.repair.ptr_eq(&Arc::downgrade(&repair.0)) && !repair.0.lock().is_void
+    }
+
+    /// Records from now on which definitions change.
+    pub fn watch_definitions(&self, repair: &Repair) {
+        repair.0.lock().watch([]);
+    }
+
+    /// Records from now on how these documents change, and returns them as they are now.
+    pub fn watch(&self, repair: &Repair, uuid: CollectionUuid, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
+        repair.0.lock().watch(keys.iter().map(|key| (uuid, key.clone())));
+        Lookup::new(&self.blocks, self.known(uuid)?, keys)
+    }
+
+    /// Lets all corrections take effect at the head's position; [`Head::is_followed_by`] must hold. No oplog entry has
+    /// these changes, so only an image preserves them.
+    pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), HeadFault> {
+        let corrections = std::mem::take(&mut *repair.0.lock());
+        for (uuid, definition) in corrections.definitions {
+            match definition {
+                Some(definition) => self.define(&definition),
+                None => self.drop_collection(uuid),
+            }
+        }
+        let effect = |((collection, key), record): ((CollectionUuid, DocumentKey), Record)| {
+            let named = Bytes::new();
+            match record {
+                Record::Document { doc, .. } => Effect::Put {
+                    collection,
+                    named,
+                    key,
+                    doc,
+                    is_new: false,
+                    inserted: false,
+                },
+                Record::Deleted | Record::Changes(_) => Effect::Delete { collection, named, key },
+            }
+        };
+        let documents = corrections.documents.into_iter();
+        let documents = documents.filter(|((uuid, _), _)| self.collections.contains_key(uuid));
+        let mut effects: Vec<Effect> = documents.map(effect).collect();
+        self.apply_effects(self.applied, &mut effects)
+    }
+
+    fn define(&mut self, meta: &CollectionMeta) {
+        let definition = Definition::empty(meta);
+        // Records of capped collections have another layout, so documents cannot stay if that option differs.
+        let known = self.collections.get_mut(&meta.uuid);
+        match known.filter(|known| known.is_capped() == is_capped(&definition.options)) {
+            Some(known) => {
+                known.indexes = definition.indexes;
+                self.redefine(meta.uuid, definition.namespace, definition.options);
+            }
+            None => self.insert(definition),
+        }
+    }
+}
