@@ -1,129 +1,305 @@
-//! Reads documents and definitions at the source, so that the service can compare them with its backup. Only digests
-//! are sent.
+//! Reads documents and definitions at the source, so that the service can compare them with its backup.
 
-use std::time::Duration;
+use std::convert::Infallible;
 
 use bson::raw::cstr;
-use bson::{RawBsonRef, RawDocumentBuf, Timestamp, rawdoc};
-use headwater_model::{CollectionUuid, Ts};
+use bson::{RawDocumentBuf, Timestamp, rawdoc};
+use headwater_model::{CollectionUuid, Optime, Ts, limits};
+use headwater_oplog::raw::{self, BsonFault, Writer};
+use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::comparison::{
-    CompareOrder, CompareOutcome, CompareRead, CompareReport, ContentDigest, DefinitionDigest, IdRange,
-    definition_digest,
+    CompareOrder, CompareOutcome, CompareRead, CompareReport, ComparedMember, ContentDigest, DocumentsRead,
+    FINGERPRINT, IdRange, LENGTH, Layout, Wanted,
 };
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use crate::context::StreamContext;
-use crate::scan::listing;
+use crate::context::{StreamContext, StreamError};
+use crate::documents;
+use crate::scan::{begin, listing};
+use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError, uuid};
-
-/// The agent makes no other report while it reads, and 30 s without a report count as a lost agent.
-const READ_WITHIN: Duration = Duration::from_secs(15);
 
 /// The first batch may be as large as the later ones, so that most ranges need only one round trip.
 const FIRST_BATCH: i32 = 100_000;
 
-/// Carries out an order. The source is read from a secondary, if there is one.
-pub(crate) async fn carry_out(ctx: &StreamContext, order: CompareOrder) -> CompareReport {
-    let number = order.number;
-    let outcome = match tokio::time::timeout(READ_WITHIN, read(ctx, order.read)).await {
-        Ok(Ok(outcome)) => outcome,
-        Ok(Err(error)) if error.is_dropped() => CompareOutcome::Gone,
-        Ok(Err(error)) => CompareOutcome::Failed { why: error.to_string() },
-        Err(_) => CompareOutcome::Failed {
-            why: format!("the source needed more than {} s", READ_WITHIN.as_secs()),
-        },
-    };
-    CompareReport { number, outcome }
+/// No older cluster time is read, in seconds: a server has to fetch old versions of documents from its disk.
+const OLDEST_S: u32 = 60;
+
+/// The open order of the service, and the report about it.
+#[derive(Default)]
+pub(crate) struct Comparisons {
+    order: watch::Sender<Option<CompareOrder>>,
+    report: Mutex<Option<CompareReport>>,
+    ended: Notify,
 }
 
-async fn read(ctx: &StreamContext, order: CompareRead) -> Result<CompareOutcome, SourceError> {
-    match order {
-        CompareRead::Definitions => definitions(ctx).await,
-        CompareRead::Documents {
-            db,
-            collection,
-            ranges,
-            at,
-        } => {
-            let (node, _) = ctx.source.level(ctx.status.floor().max(at.unwrap_or(Ts::ZERO))).await?;
-            let mut digests = Vec::new();
-            for range in &ranges {
-                digests.push(digest(&node, &db, find(collection, range, at)?, &ctx.server_version).await?);
-            }
-            let until = match at {
-                Some(at) => at,
-                None => node.newest(ReadConcern::Majority).await?.ts,
+impl Comparisons {
+    /// Takes the order that is open now. Reads for another order end.
+    pub fn follow(&self, order: Option<CompareOrder>) {
+        if *self.order.borrow() != order {
+            *self.report.lock() = order.as_ref().map(|order| CompareReport {
+                number: order.number,
+                outcome: CompareOutcome::Reading,
+            });
+            self.order.send_replace(order);
+        }
+    }
+
+    /// What the next poll reports.
+    pub fn report(&self) -> Option<CompareReport> {
+        self.report.lock().clone()
+    }
+
+    /// Waits until an order was carried out.
+    pub async fn ended(&self) {
+        self.ended.notified().await;
+    }
+
+    /// Carries out each order once.
+    pub async fn carry_out(&self, ctx: &StreamContext) -> Infallible {
+        let mut orders = self.order.subscribe();
+        loop {
+            let order = orders.borrow_and_update().clone();
+            let work = async {
+                if let Some(order) = order {
+                    let (number, outcome) = (order.number, outcome(ctx, &order).await);
+                    *self.report.lock() = Some(CompareReport { number, outcome });
+                    self.ended.notify_one();
+                }
+                std::future::pending::<()>().await;
             };
-            Ok(CompareOutcome::Documents { digests, until })
-        }
-    }
-}
-
-async fn definitions(ctx: &StreamContext) -> Result<CompareOutcome, SourceError> {
-    let (node, _) = ctx.source.level(ctx.status.floor()).await?;
-    let listing = listing::list(&node, &ctx.server_version).await?;
-    let mut collections = Vec::new();
-    for found in listing.collections.into_values() {
-        let Some(indexes) = listing::indexes(&node, &found, &ctx.server_version).await? else {
-            continue;
-        };
-        collections.push(DefinitionDigest {
-            digest: definition_digest(found.options.as_bytes(), indexes.iter().map(|index| index.as_bytes())),
-            uuid: found.uuid,
-            db: found.namespace.db,
-            name: found.namespace.coll,
-        });
-    }
-    // A listing shows changes before a majority has them, so the newest entry of this server counts.
-    let until = node.newest(ReadConcern::Local).await?.ts;
-    Ok(CompareOutcome::Definitions { collections, until })
-}
-
-async fn digest(
-    node: &Member,
-    db: &str,
-    command: RawDocumentBuf,
-    server_version: &str,
-) -> Result<ContentDigest, SourceError> {
-    let mut digest = ContentDigest::default();
-    let mut batches = node.stored_batches(db, command, server_version).await?;
-    while let Some(batch) = batches.next().await? {
-        for document in batch.documents()? {
-            digest.add(document?.as_bytes());
-        }
-    }
-    Ok(digest)
-}
-
-/// The command that reads a range.
-fn find(collection: CollectionUuid, range: &IdRange, at: Option<Ts>) -> Result<RawDocumentBuf, SourceError> {
-    let mut command = rawdoc! { "find": uuid(collection), "batchSize": FIRST_BATCH };
-    let bounds = [(cstr!("min"), &range.from), (cstr!("max"), &range.to)];
-    if bounds.iter().any(|(_, bound)| bound.is_some()) {
-        command.append(cstr!("hint"), rawdoc! { "_id": 1 });
-    } else {
-        command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
-    }
-    for (name, bound) in bounds {
-        if let Some(bound) = bound {
-            let bytes = hex::decode(bound).map_err(SourceError::answer)?;
-            let bound = RawDocumentBuf::from_bytes(bytes).map_err(SourceError::answer)?;
-            if name == cstr!("min") && matches!(bound.get("_id"), Ok(Some(RawBsonRef::MaxKey))) {
-                // Servers refuse the greatest value as a lower bound. Only one document can have it.
-                command.append(cstr!("filter"), bound);
-            } else {
-                command.append(name, bound);
+            tokio::select! {
+                biased;
+                _ = orders.changed() => {}
+                () = work => {}
             }
         }
     }
-    command.append(
-        cstr!("readConcern"),
-        match at {
-            Some(at) => rawdoc! { "level": "snapshot", "atClusterTime": Timestamp::from(at) },
-            None => rawdoc! { "level": "majority" },
+}
+
+/// Why an order was not carried out.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("{0}")]
+    Stream(String),
+}
+
+impl From<StreamError> for Failure {
+    fn from(error: StreamError) -> Self {
+        Failure::Stream(match error {
+            StreamError::Reopen(why) => why,
+            StreamError::Fault(fault) => format!("{fault:?}"),
+        })
+    }
+}
+
+async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
+    match read(ctx, order).await {
+        Ok(outcome) => outcome,
+        Err(Failure::Source(error)) if error.is_dropped() => CompareOutcome::Gone,
+        Err(failure) => CompareOutcome::Failed {
+            why: failure.to_string(),
         },
-    );
+    }
+}
+
+async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, Failure> {
+    let (node, _) = match order.member {
+        ComparedMember::Secondary => ctx.source.reader().await?,
+        ComparedMember::Primary => ctx.source.primary().await?,
+    };
+    let newest = node.reach(order.at).await?;
+    let mut answer = Answer {
+        ctx,
+        number: order.number,
+        node,
+        slicer: Slicer::new(ctx.settings.slice_bytes, limits::SYNC_SLICE_MAX_BYTES),
+        digest: ContentDigest::default(),
+    };
+    let until = match &order.read {
+        CompareRead::Definitions => answer.definitions().await?,
+        CompareRead::Documents(read) if read.layout == Layout::Views => answer.views(read).await?,
+        CompareRead::Documents(read) => {
+            let is_recent = newest.ts.seconds() - order.at.seconds() <= OLDEST_S;
+            let at = (read.has_snapshots && is_recent).then_some(order.at);
+            match answer.documents(read, at).await {
+                // A server refuses a cluster time from before its start or before a change of the definition, and every
+                // one if it keeps no old versions. The service allows for a later state.
+                Err(Failure::Source(SourceError::Server { .. })) if at.is_some() => {
+                    answer.documents(read, None).await?
+                }
+                until => until?,
+            }
+        }
+    };
+    if let Some(rest) = answer.slicer.close() {
+        answer.send(rest).await?;
+    }
+    let digest = answer.digest;
+    Ok(CompareOutcome::Read { digest, until })
+}
+
+/// The answer to one order. Each read returns the last position that can have had an effect on it.
+struct Answer<'a> {
+    ctx: &'a StreamContext,
+    number: u64,
+    node: Member,
+    slicer: Slicer,
+    digest: ContentDigest,
+}
+
+impl Answer<'_> {
+    async fn definitions(&mut self) -> Result<Ts, Failure> {
+        let (before, version) = (self.node.newest(ReadConcern::Local).await?, &self.ctx.server_version);
+        for found in listing::list(&self.node, version).await?.collections.into_values() {
+            let Some(indexes) = listing::indexes(&self.node, &found, version).await? else {
+                continue;
+            };
+            let meta = CollectionMeta {
+                db: found.namespace.db,
+                name: found.namespace.coll,
+                uuid: found.uuid,
+                options: found.options,
+                indexes,
+            };
+            self.push(&bson::serialize_to_vec(&meta).map_err(SourceError::answer)?)
+                .await?;
+        }
+        self.end_of_listing(before).await
+    }
+
+    async fn views(&mut self, read: &DocumentsRead) -> Result<Ts, Failure> {
+        let before = self.node.newest(ReadConcern::Local).await?;
+        let listing = listing::list_databases(&self.node, vec![read.db.clone()], &self.ctx.server_version).await?;
+        for view in listing.views.into_values().flatten() {
+            self.add(read, view.as_bytes()).await?;
+        }
+        self.end_of_listing(before).await
+    }
+
+    /// A listing shows changes before a majority has them, so the newest entry counts, and must not be rolled back.
+    async fn end_of_listing(&self, before: Optime) -> Result<Ts, Failure> {
+        let after = self.node.newest(ReadConcern::Local).await?;
+        begin::stayed(&self.node, before).await?;
+        if before.term != after.term || !self.node.has(after).await? {
+            return Err(Failure::Stream("the source elected a primary meanwhile".to_owned()));
+        }
+        Ok(after.ts)
+    }
+
+    async fn documents(&mut self, read: &DocumentsRead, at: Option<Ts>) -> Result<Ts, Failure> {
+        self.digest = ContentDigest::default();
+        let mut asked = Instant::now();
+        let version = &self.ctx.server_version;
+        let mut batches = self.node.stored_batches(&read.db, find(read, at)?, version).await?;
+        while let Some(batch) = batches.next().await? {
+            let (took, mut bytes) = (asked.elapsed(), 0);
+            for document in batch.documents()? {
+                let document = document?.as_bytes();
+                bytes += document.len() as u64;
+                self.add(read, document).await?;
+            }
+            // The pause is at least as long as the read, so the slower the source answers, the less it is asked.
+            tokio::time::sleep(self.ctx.rate.pause(bytes).max(took)).await;
+            asked = Instant::now();
+        }
+        match at {
+            Some(at) => Ok(at),
+            None => Ok(self.node.newest(ReadConcern::Majority).await?.ts),
+        }
+    }
+
+    async fn add(&mut self, read: &DocumentsRead, document: &[u8]) -> Result<(), Failure> {
+        let fingerprint = read.layout.fingerprint(document);
+        self.digest.add(fingerprint);
+        match read.wanted {
+            Wanted::Digest(_) => Ok(()),
+            Wanted::Fingerprints(_) => {
+                self.push(&summary(document, fingerprint).map_err(SourceError::answer)?)
+                    .await
+            }
+            Wanted::Copies(_) => self.push(document).await,
+        }
+    }
+
+    async fn push(&mut self, document: &[u8]) -> Result<(), Failure> {
+        let closed = [self.slicer.close_if_full(document.len()), self.slicer.add(document)];
+        for slice in closed.into_iter().flatten() {
+            self.send(slice).await?;
+        }
+        Ok(())
+    }
+
+    /// Of the frame's header only the number counts: the report has the position, and ends the answer.
+    async fn send(&self, slice: ClosedSlice) -> Result<(), Failure> {
+        let request = (self.number, CollectionUuid([0; 16]));
+        Ok(documents::send(self.ctx, request, Optime::ZERO, slice, true).await?)
+    }
+}
+
+/// What [`Wanted::Fingerprints`] sends of a document.
+fn summary(document: &[u8], fingerprint: u64) -> Result<Vec<u8>, BsonFault> {
+    let mut out = Vec::new();
+    let writer = Writer::begin(&mut out);
+    raw::element(&mut out, raw::id_of(document)?);
+    for (name, number) in [(FINGERPRINT, fingerprint), (LENGTH, document.len() as u64)] {
+        raw::name(&mut out, raw::kind::INT64, name.as_bytes());
+        out.extend(number.to_le_bytes());
+    }
+    writer.end(&mut out)?;
+    Ok(out)
+}
+
+/// The command for a read.
+fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceError> {
+    let concern = match at {
+        Some(at) => rawdoc! { "level": "snapshot", "atClusterTime": Timestamp::from(at) },
+        None => rawdoc! { "level": "majority" },
+    };
+    // One document more than the limit shows the service that the range is too large.
+    let limit = limits::COMPARED_RANGE_MAX_DOCUMENTS as i64 + 1;
+    let mut command = rawdoc! {
+        "find": uuid(read.collection), "batchSize": FIRST_BATCH, "limit": limit, "readConcern": concern,
+    };
+    match &read.wanted {
+        Wanted::Digest(range) | Wanted::Fingerprints(range) => restrict(&mut command, read.layout, range)?,
+        Wanted::Copies(ids) => {
+            let ids = documents::ids(ids).map_err(SourceError::answer)?;
+            command.append(cstr!("filter"), rawdoc! { "_id": { "$in": ids } });
+        }
+    }
     Ok(command)
+}
+
+/// Restricts a command to a range. Bounds of the index hold for values of all types, which those of a filter do not.
+fn restrict(command: &mut RawDocumentBuf, layout: Layout, range: &IdRange) -> Result<(), SourceError> {
+    if *range == IdRange::default() {
+        command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
+        return Ok(());
+    }
+    let mut filter = RawDocumentBuf::new();
+    for (option, operator, bound) in [
+        (cstr!("min"), cstr!("$gte"), &range.from),
+        (cstr!("max"), cstr!("$lt"), &range.to),
+    ] {
+        let Some(bound) = bound else { continue };
+        let bytes = hex::decode(bound).map_err(SourceError::answer)?;
+        let bound = RawDocumentBuf::from_bytes(bytes).map_err(SourceError::answer)?;
+        match layout {
+            Layout::Buckets => filter.append(operator, bound.get_object_id("_id").map_err(SourceError::answer)?),
+            _ => command.append(option, bound),
+        }
+    }
+    match layout {
+        Layout::Buckets => command.append(cstr!("filter"), rawdoc! { "_id": filter }),
+        _ => command.append(cstr!("hint"), rawdoc! { "_id": 1 }),
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -132,10 +308,20 @@ mod tests {
 
     #[test]
     fn a_range_is_read_between_its_bounds_at_its_cluster_time() {
-        let bound = |id: i32| Some(hex::encode(rawdoc! { "_id": id }.as_bytes()));
-        let (from, to) = (bound(5), bound(9));
-        let range = IdRange { from, to };
-        let command = find(CollectionUuid([7; 16]), &range, Some(Ts::new(8, 1))).unwrap();
+        let read = |layout, from, to| DocumentsRead {
+            db: "shop".to_owned(),
+            collection: CollectionUuid([7; 16]),
+            layout,
+            wanted: Wanted::Digest(IdRange { from, to }),
+            has_snapshots: true,
+        };
+        let bound = |id: RawDocumentBuf| Some(hex::encode(id.as_bytes()));
+        let range = read(
+            Layout::Indexed,
+            bound(rawdoc! { "_id": 5 }),
+            bound(rawdoc! { "_id": 9 }),
+        );
+        let command = find(&range, Some(Ts::new(8, 1))).unwrap();
         assert_eq!(command.get_document("min").unwrap(), &*rawdoc! { "_id": 5 });
         assert_eq!(command.get_document("max").unwrap(), &*rawdoc! { "_id": 9 });
         let concern = command.get_document("readConcern").unwrap();
@@ -143,19 +329,15 @@ mod tests {
             concern.get_timestamp("atClusterTime").unwrap(),
             Timestamp { time: 8, increment: 1 }
         );
-        let whole = find(CollectionUuid([7; 16]), &IdRange::default(), None).unwrap();
+        let whole = find(&read(Layout::Indexed, None, None), None).unwrap();
         assert!(whole.get("min").unwrap().is_none());
         assert_eq!(whole.get_document("hint").unwrap(), &*rawdoc! { "$natural": 1 });
-        let last = IdRange {
-            from: Some(hex::encode(rawdoc! { "_id": bson::RawBson::MaxKey }.as_bytes())),
-            to: None,
-        };
-        let last = find(CollectionUuid([7; 16]), &last, None).unwrap();
-        assert!(last.get("min").unwrap().is_none() && last.get("filter").unwrap().is_some());
-        let malformed = IdRange {
-            from: Some("5".to_owned()),
-            to: None,
-        };
-        assert!(find(CollectionUuid([7; 16]), &malformed, None).is_err());
+        let id = bson::oid::ObjectId::from_bytes([1; 12]);
+        let buckets = find(&read(Layout::Buckets, bound(rawdoc! { "_id": id }), None), None).unwrap();
+        assert_eq!(
+            buckets.get_document("filter").unwrap(),
+            &*rawdoc! { "_id": { "$gte": id } }
+        );
+        assert!(find(&read(Layout::Indexed, Some("5".to_owned()), None), None).is_err());
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use headwater_host::Host;
 use headwater_model::{Incarnation, Optime, ReplicaSetId, Ts};
 use headwater_protocol::agent::{BalancerReport, NoopEntry, Refusal, RefusalKind, ScanProgress, StreamFault};
-use headwater_protocol::comparison::CompareReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -79,7 +78,6 @@ pub(crate) struct StreamState {
     pub(crate) fault: Option<StreamFault>,
     pub(crate) written_noop: Option<NoopEntry>,
     pub(crate) balancer: Option<BalancerReport>,
-    pub(crate) compared: Option<CompareReport>,
 }
 
 impl Status {

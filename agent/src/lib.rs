@@ -18,6 +18,7 @@
 mod balancer;
 mod comparison;
 pub mod context;
+mod documents;
 pub mod http;
 pub mod orders;
 pub mod poll;

@@ -3,29 +3,24 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, doc, rawdoc};
+use bson::{RawDocumentBuf, doc, rawdoc};
 use headwater_model::{Ts, limits};
 use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest};
-use headwater_protocol::comparison::CompareOutcome;
-use headwater_protocol::frame::{self, FrameKind};
-use headwater_protocol::slices::DocumentsHeader;
 use tokio::time::Instant;
 
+use crate::comparison::Comparisons;
 use crate::context::{StreamContext, StreamError};
 use crate::scan::{begin, listing};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
-use crate::{balancer, comparison};
+use crate::{balancer, documents};
 
 /// How long a server of the source may take to answer before the source is reported as silent.
 const SOURCE_WITHIN: Duration = Duration::from_secs(2);
 
 /// A report without an answer is replaced by a new one after this time, because the service takes it for the present state.
 const STALE_AFTER: Duration = Duration::from_secs(10);
-
-/// The longest pause of a comparison between two reads. Longer ones would delay the reports of the stream.
-const COMPARISON_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
 async fn record_source_position(ctx: &StreamContext) {
@@ -54,8 +49,18 @@ async fn record_source_position(ctx: &StreamContext) {
     }
 }
 
-/// Polls until the service asks to open the stream again.
+/// Polls until the service asks to open the stream again. Comparisons run beside the poll, so that a slow read delays
+/// neither reports nor checkpoints.
 pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
+    let comparisons = Comparisons::default();
+    tokio::select! {
+        biased;
+        ended = poll(ctx, &comparisons) => ended,
+        never = comparisons.carry_out(ctx) => Ok(never),
+    }
+}
+
+async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
     loop {
         record_source_position(ctx).await;
         let state = ctx.status.snapshot();
@@ -71,7 +76,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
             fault: state.fault,
             written_noop: state.written_noop,
             balancer: state.balancer,
-            compared: state.compared,
+            compared: comparisons.report(),
         };
         let asked = Instant::now();
         let reply = ctx.service.poll(&ctx.set, &request);
@@ -84,23 +89,9 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
-        // The service has the report by now.
-        ctx.status.change(|state| state.compared = None);
+        comparisons.follow(reply.compare);
         for request in reply.fetch {
             answer(ctx, request).await?;
-        }
-        // The order stays open until the limit of the operator allows more reads.
-        if let Some(order) = reply.compare.filter(|_| ctx.rate.pause(0).is_zero()) {
-            let began = Instant::now();
-            let report = comparison::carry_out(ctx, order).await;
-            if let CompareOutcome::Documents { digests, .. } = &report.outcome {
-                ctx.rate.pause(digests.iter().map(|digest| digest.bytes).sum());
-            }
-            ctx.status.change(|state| state.compared = Some(report));
-            // The comparison pauses for as long as it read, so the slower the source answers, the less it is asked.
-            tokio::time::sleep(began.elapsed().min(COMPARISON_PAUSE_MAX)).await;
-            // The comparison waits for this report, so poll again at once.
-            continue;
         }
         if let Some(order) = reply.balancer
             && asked.elapsed() < balancer::ORDER_HOLDS
@@ -120,7 +111,8 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
                 continue;
             }
         }
-        tokio::time::sleep(ctx.settings.poll_every).await;
+        // A comparison waits for its report, so that ends the pause.
+        let _ = tokio::time::timeout(ctx.settings.poll_every, comparisons.ended()).await;
     }
 }
 
@@ -237,69 +229,17 @@ async fn ship(
     slice: ClosedSlice,
     more: bool,
 ) -> Result<(), StreamError> {
-    let header = DocumentsHeader {
-        replica_set: ctx.set.clone(),
-        incarnation: ctx.incarnation,
-        request: request.request,
-        collection: request.collection,
-        observed: node.newest(ReadConcern::Majority).await?,
-        count: slice.count,
-        more,
-    };
-    let frame = ctx
-        .host
-        .blocking(move || frame::seal(FrameKind::Documents, &header, &slice.payload))
-        .await;
-    let frame = frame.map_err(|e| StreamError::Reopen(format!("documents cannot be framed: {e}")))?;
-    ctx.service.documents(&ctx.set, frame).await?;
-    Ok(())
+    let observed = node.newest(ReadConcern::Majority).await?;
+    documents::send(ctx, (request.request, request.collection), observed, slice, more).await
 }
 
 /// The command that reads the requested documents.
 fn find(request: &FetchRequest) -> Result<RawDocumentBuf, String> {
     Ok(rawdoc! {
         "find": crate::source::uuid(request.collection),
-        "filter": { "_id": { "$in": ids(request)? } },
+        "filter": { "_id": { "$in": documents::ids(&request.ids)? } },
         // Ids are compared as the head does it, whatever collation the collection has.
         "collation": { "locale": "simple" },
         "readConcern": { "level": "majority" },
     })
-}
-
-/// The requested `_id` values, which come as hexadecimal BSON documents.
-fn ids(request: &FetchRequest) -> Result<RawArrayBuf, String> {
-    let mut ids = RawArrayBuf::new();
-    for text in &request.ids {
-        let bytes = hex::decode(text).map_err(|e| e.to_string())?;
-        let document = RawDocument::from_bytes(&bytes).map_err(|e| e.to_string())?;
-        let id = document
-            .get("_id")
-            .map_err(|e| e.to_string())?
-            .ok_or("a requested id has no field _id")?;
-        ids.push(id);
-    }
-    Ok(ids)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bson::doc;
-    use headwater_model::CollectionUuid;
-
-    #[test]
-    fn ids_are_taken_byte_by_byte_from_the_request() {
-        let hex = |document: bson::Document| hex::encode(bson::serialize_to_vec(&document).unwrap());
-        let request = FetchRequest {
-            request: 1,
-            collection: CollectionUuid([0; 16]),
-            ids: vec![hex(doc! { "_id": 5_i64 }), hex(doc! { "_id": { "a": "x" } })],
-        };
-        let ids = ids(&request).unwrap();
-        let back: Vec<bson::Bson> = ids
-            .into_iter()
-            .map(|id| bson::Bson::try_from(id.unwrap()).unwrap())
-            .collect();
-        assert_eq!(back, [bson::Bson::Int64(5), bson::Bson::Document(doc! { "a": "x" })]);
-    }
 }

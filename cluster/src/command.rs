@@ -13,7 +13,7 @@ use crate::records::catalog::CatalogEntry;
 use crate::records::checkpoints::MemberImage;
 use crate::records::grooms::GroomReport;
 use crate::records::holds::Hold;
-use crate::records::integrity::{CheckKind, CheckProgress, Damage, ScrubCycle};
+use crate::records::integrity::{CheckKind, CheckProgress, Damage, RepairedImage, ScrubCycle};
 use crate::records::keys::Key;
 use crate::records::levels::Level;
 use crate::records::nodes::NodeId;
@@ -633,6 +633,15 @@ pub enum Command {
         until: Optime,
         /// By the owner's clock, milliseconds since 1970.
         now_ms: i64,
+    },
+    /// Publishes the image of a head that differed from its source and was repaired.
+    PublishRepair {
+        /// The replica set.
+        set: ReplicaSetId,
+        /// The sender's epoch.
+        epoch: Epoch,
+        /// The image, and what was repaired.
+        repaired: RepairedImage,
     },
     /// Raises the feature level to what every node supports by now; see [`crate::levels`].
     RaiseLevel {

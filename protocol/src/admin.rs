@@ -282,7 +282,7 @@ pub struct SnapshotView {
     pub documents: u64,
     /// How many collections it has.
     pub collections: u64,
-    /// Why it was taken: `schedule`, `demand` or `sync` (after an initial sync).
+    /// Why it was taken: `schedule`, `demand`, `sync` (after an initial sync) or `repair` (of a difference from the source).
     pub reason: String,
     /// The retention tiers that keep it: `base`, `daily`, `weekly`, `monthly`. Empty until it is complete.
     #[serde(default)]
@@ -305,6 +305,9 @@ pub struct SnapshotView {
     /// Why the data of its replica sets may not fit together, for people; `null` if it does.
     #[serde(default)]
     pub possibly_inconsistent: Option<String>,
+    /// The position of a later repair: the backup differed from the source until then, possibly in this snapshot too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub differed_until: Option<Position>,
     /// What the snapshot waits for while it is being taken, for people.
     #[serde(default)]
     pub waits_for: Option<String>,

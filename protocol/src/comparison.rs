@@ -1,7 +1,8 @@
 //! The comparison of a backup with its source. The owner of a replica set orders the agent to read documents or
-//! definitions at the source. The agent answers with digests, which the owner compares with those of its own copy.
+//! definitions at the source. The agent sends what was asked for in frames of kind `Documents`, under the number of the
+//! order, and then reports the outcome with its next poll.
 
-use bson::{RawArray, RawBsonRef, RawDocument};
+use bson::RawDocument;
 use headwater_model::{CollectionUuid, Ts};
 use serde::{Deserialize, Serialize};
 
@@ -10,33 +11,48 @@ use serde::{Deserialize, Serialize};
 pub struct ContentDigest {
     /// The number of documents.
     pub documents: u64,
-    /// Their bytes of BSON.
-    pub bytes: u64,
-    /// Sums of the BLAKE3 hashes of the documents, in two halves. With 128 bits, two different sets of documents do not
-    /// have the same sums by chance.
-    pub sums: [u64; 2],
+    /// The sum of their fingerprints. Two different sets have the same sum once in 2⁶⁴ times.
+    pub sum: u64,
 }
 
 impl ContentDigest {
-    /// Adds a document.
-    pub fn add(&mut self, document: &[u8]) {
+    /// Adds a document by its [`Layout::fingerprint`].
+    pub fn add(&mut self, fingerprint: u64) {
         self.documents += 1;
-        self.bytes += document.len() as u64;
-        let hash = blake3::hash(document);
-        for (sum, half) in self.sums.iter_mut().zip(hash.as_bytes().chunks_exact(8)) {
-            let number = half.iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte));
-            *sum = sum.wrapping_add(number);
-        }
+        self.sum = self.sum.wrapping_add(fingerprint);
     }
+}
 
-    /// Adds everything of another digest.
-    pub fn merge(&mut self, other: &ContentDigest) {
-        self.documents += other.documents;
-        self.bytes += other.bytes;
-        for (sum, more) in self.sums.iter_mut().zip(other.sums) {
-            *sum = sum.wrapping_add(more);
+/// How the documents of a collection are read at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Layout {
+    /// By the index on `_id`.
+    Indexed,
+    /// By a filter: the buckets of a time series have no such index, and every `_id` is an ObjectId.
+    Buckets,
+    /// From the listing of the database, since the agent's role may not read `system.views`.
+    Views,
+}
+
+impl Layout {
+    /// A hash that is the same for equal documents at the source and in the backup.
+    pub fn fingerprint(self, document: &[u8]) -> u64 {
+        // A listing does not show the pipeline of a time series, which follows from the options of its buckets.
+        if self == Layout::Views && is_view_of_buckets(document) {
+            return 1;
         }
+        let hash = blake3::hash(document);
+        hash.as_bytes()
+            .first_chunk()
+            .map_or(0, |eight| u64::from_le_bytes(*eight))
     }
+}
+
+/// Whether a document of `system.views` belongs to a time series.
+pub fn is_view_of_buckets(view: &[u8]) -> bool {
+    let on = RawDocument::from_bytes(view).and_then(|view| view.get_str("viewOn"));
+    on.is_ok_and(|on| on.starts_with("system.buckets."))
 }
 
 /// Documents in the order of the index on `_id`. Each bound is `{_id: …}` as hexadecimal BSON.
@@ -53,30 +69,65 @@ pub struct IdRange {
 pub struct CompareOrder {
     /// The number of the order, which the report repeats.
     pub number: u64,
+    /// The position of the head. No older state is read.
+    pub at: Ts,
+    /// The member to read.
+    pub member: ComparedMember,
     /// What to read.
     pub read: CompareRead,
 }
 
+/// Which member of the source is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ComparedMember {
+    /// The member that an initial sync would read: a secondary, if there is one.
+    Secondary,
+    /// The primary.
+    Primary,
+}
+
 /// What the agent reads for a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
+#[serde(rename_all = "snake_case")]
 pub enum CompareRead {
-    /// The definitions of all collections.
+    /// The definitions of all collections: the agent sends a [`crate::agent::CollectionMeta`] for each.
     Definitions,
     /// Documents of one collection.
-    Documents {
-        /// The database of the collection.
-        db: String,
-        /// The collection.
-        collection: CollectionUuid,
-        /// The ranges; the report has one digest for each.
-        ranges: Vec<IdRange>,
-        /// The cluster time at which they are read. `None` where the server cannot read the past: then the newest
-        /// documents that a majority has.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        at: Option<Ts>,
-    },
+    Documents(DocumentsRead),
 }
+
+/// A read of documents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DocumentsRead {
+    /// The database of the collection.
+    pub db: String,
+    /// The collection.
+    pub collection: CollectionUuid,
+    /// How it is read.
+    pub layout: Layout,
+    /// Which documents, and what is sent of them.
+    pub wanted: Wanted,
+    /// Whether the server may be able to read exactly the state at [`CompareOrder::at`].
+    pub has_snapshots: bool,
+}
+
+/// Which documents are read, and what is sent of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Wanted {
+    /// Nothing but the digest in the report.
+    Digest(IdRange),
+    /// For each document its `_id`, [`FINGERPRINT`] and [`LENGTH`].
+    Fingerprints(IdRange),
+    /// The documents with these `{_id: …}`, which are hexadecimal BSON. Others may be sent with them.
+    Copies(Vec<String>),
+}
+
+/// The name of the field with a document's fingerprint, as a 64-bit integer.
+pub const FINGERPRINT: &str = "f";
+/// The name of the field with a document's length in bytes, as a 64-bit integer.
+pub const LENGTH: &str = "l";
 
 /// The report about an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,18 +142,13 @@ pub struct CompareReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum CompareOutcome {
-    /// The definitions of all collections.
-    Definitions {
-        /// One entry for each collection.
-        collections: Vec<DefinitionDigest>,
-        /// No later entry of the oplog had an effect on them.
-        until: Ts,
-    },
-    /// A digest for each range.
-    Documents {
-        /// In the order of the ranges.
-        digests: Vec<ContentDigest>,
-        /// No later entry of the oplog had an effect on them.
+    /// The agent is still reading.
+    Reading,
+    /// Everything was read and sent.
+    Read {
+        /// The digest of the documents that were read.
+        digest: ContentDigest,
+        /// No later entry of the oplog had an effect on what was read.
         until: Ts,
     },
     /// The collection does not exist.
@@ -114,150 +160,23 @@ pub enum CompareOutcome {
     },
 }
 
-/// A collection, as the source lists it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DefinitionDigest {
-    /// Its UUID.
-    pub uuid: CollectionUuid,
-    /// Its database.
-    pub db: String,
-    /// Its name.
-    pub name: String,
-    /// The digest of its options and indexes.
-    pub digest: u64,
-}
-
-/// Fields of options and index specs that do not count. The server adds `storageEngine` to the options of a time series
-/// whose bucketing was changed, without an entry in the oplog. Old index specs repeat their namespace in `ns`. A listing
-/// marks the clustered index, which is an option of the collection, by `clustered`.
-const IGNORED: [&str; 3] = ["storageEngine", "ns", "clustered"];
-
-/// The digest of a collection's options and indexes. Servers may list the same definition with fields or indexes in
-/// another order, with numbers of another type, and with a collation `simple` where there was none.
-pub fn definition_digest<'a>(options: &'a [u8], indexes: impl IntoIterator<Item = &'a [u8]>) -> u64 {
-    let mut parts: Vec<Vec<u8>> = indexes.into_iter().map(canonical).collect();
-    parts.sort_unstable();
-    parts.push(canonical(options));
-    let mut hasher = blake3::Hasher::new();
-    for part in parts {
-        hasher.update(&(part.len() as u64).to_le_bytes());
-        hasher.update(&part);
-    }
-    let hash = hasher.finalize();
-    let eight = hash.as_bytes().iter().take(8);
-    eight.fold(0, |number, byte| (number << 8) | u64::from(*byte))
-}
-
-/// Equal bytes for equal definitions. Names of indexes and fields may be no valid text; such a document stays as it is.
-fn canonical(document: &[u8]) -> Vec<u8> {
-    let written = || {
-        let document = RawDocument::from_bytes(document).ok()?;
-        let mut fields = Vec::new();
-        for field in document {
-            let (name, value) = field.ok()?;
-            let is_simple =
-                |collation: &RawDocument| collation.get_str("locale").is_ok_and(|locale| locale == "simple");
-            let is_default = matches!(value, RawBsonRef::Document(collation) if is_simple(collation));
-            if IGNORED.contains(&name.as_str()) || (name.as_str() == "collation" && is_default) {
-                continue;
-            }
-            let mut bytes = Vec::new();
-            write_field(name.as_str(), value, &mut bytes)?;
-            fields.push(bytes);
-        }
-        fields.sort_unstable();
-        Some(fields.concat())
-    };
-    written().unwrap_or_else(|| document.to_vec())
-}
-
-fn write_field(name: &str, value: RawBsonRef<'_>, out: &mut Vec<u8>) -> Option<()> {
-    out.extend(name.as_bytes());
-    out.push(0);
-    let mut number = |number: f64| {
-        out.push(b'n');
-        out.extend(number.to_le_bytes());
-        Some(())
-    };
-    match value {
-        RawBsonRef::Double(value) => number(value),
-        RawBsonRef::Int32(value) => number(f64::from(value)),
-        RawBsonRef::Int64(value) => number(value as f64),
-        RawBsonRef::Boolean(value) => number(f64::from(u8::from(value))),
-        RawBsonRef::Document(value) => write_fields(value, out),
-        RawBsonRef::Array(value) => write_values(value, out),
-        other => {
-            out.extend(format!("{other:?}").into_bytes());
-            out.push(0);
-            Some(())
-        }
-    }
-}
-
-/// The order of fields counts within values: it is the order of the keys of an index.
-fn write_fields(document: &RawDocument, out: &mut Vec<u8>) -> Option<()> {
-    out.push(b'{');
-    for field in document {
-        let (name, value) = field.ok()?;
-        write_field(name.as_str(), value, out)?;
-    }
-    out.push(b'}');
-    Some(())
-}
-
-fn write_values(array: &RawArray, out: &mut Vec<u8>) -> Option<()> {
-    out.push(b'[');
-    for value in array {
-        write_field("", value.ok()?, out)?;
-    }
-    out.push(b']');
-    Some(())
-}
-
 #[cfg(test)]
 mod tests {
-    use bson::{RawDocumentBuf, rawdoc};
-
     use super::*;
-
-    #[test]
-    fn definitions_that_servers_write_differently_have_one_digest() {
-        let digest = |options: &RawDocumentBuf, indexes: &[RawDocumentBuf]| {
-            definition_digest(options.as_bytes(), indexes.iter().map(|index| index.as_bytes()))
-        };
-        let id = rawdoc! { "v": 2, "key": { "_id": 1 }, "name": "_id_" };
-        let ab = rawdoc! { "v": 2, "key": { "a": 1, "b": -1 }, "name": "ab", "unique": true };
-        let listed = digest(&rawdoc! { "capped": true, "size": 4096 }, &[id.clone(), ab.clone()]);
-        let again = rawdoc! {
-            "name": "ab", "key": { "a": 1.0, "b": -1_i64 }, "v": 2, "unique": true, "collation": { "locale": "simple" },
-        };
-        let options = rawdoc! { "size": 4096.0, "storageEngine": { "a": 1 }, "capped": true };
-        assert_eq!(listed, digest(&options, &[again, id.clone()]));
-        let other_order = rawdoc! { "v": 2, "key": { "b": -1, "a": 1 }, "name": "ab", "unique": true };
-        for differs in [
-            vec![id.clone()],
-            vec![id.clone(), other_order],
-            vec![id.clone(), ab.clone(), ab],
-        ] {
-            assert_ne!(listed, digest(&rawdoc! { "capped": true, "size": 4096 }, &differs));
-        }
-        assert_ne!(listed, digest(&rawdoc! { "capped": true, "size": 8192 }, &[id]));
-    }
 
     #[test]
     fn a_digest_depends_on_the_documents_and_not_on_their_order() {
         let digest = |documents: &[&[u8]]| {
             let mut digest = ContentDigest::default();
-            documents.iter().for_each(|document| digest.add(document));
+            documents
+                .iter()
+                .for_each(|document| digest.add(Layout::Indexed.fingerprint(document)));
             digest
         };
         let both = digest(&[b"one", b"two"]);
         assert_eq!(both, digest(&[b"two", b"one"]));
         assert_ne!(both, digest(&[b"one", b"twO"]));
         assert_ne!(digest(&[b"one", b"one"]), digest(&[b"two", b"two"]));
-        let mut merged = digest(&[b"one"]);
-        merged.merge(&digest(&[b"two"]));
-        assert_eq!(merged, both);
-        assert_eq!((both.documents, both.bytes), (2, 6));
+        assert_eq!(both.documents, 2);
     }
 }

@@ -16,6 +16,9 @@ pub struct CheckRequest {
     /// compared, otherwise a part.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub source: bool,
+    /// With `source`: whether differences are only reported, and not repaired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// The only snapshot to check; without it everything is checked.
     #[serde(default)]
     pub snapshot: Option<SnapshotId>,
@@ -262,6 +265,9 @@ pub struct IntegrityStatus {
     /// Every document was compared with the source after this instant, as RFC 3339; `null` before the first time.
     #[serde(default)]
     pub compared_since: Option<String>,
+    /// How long ago that was, in seconds; missing before the first complete comparison.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared_age_seconds: Option<u64>,
     /// How many objects of the store are known to be damaged.
     pub damaged_objects: u64,
     /// Snapshots that cannot be restored in full.

@@ -26,7 +26,7 @@ pub struct Agent {
     /// File in which the agent keeps its id [default: agent.id beside the key file]
     #[arg(long, value_name = "FILE")]
     id_file: Option<PathBuf>,
-    /// Limit of bytes that it reads per second in initial syncs, for all databases together, such as 50MB [default: none]
+    /// Limit of bytes that it reads per second in initial syncs and comparisons, for all databases together, such as 50MB [default: none]
     #[arg(long, value_name = "SIZE")]
     limit_rate: Option<String>,
     /// How many collections, or parts of large ones, it reads at the same time in an initial sync of a replica set

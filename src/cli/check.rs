@@ -83,6 +83,9 @@ pub struct Compared {
     /// Compare every document, not only a part
     #[arg(long)]
     full: bool,
+    /// Report differences, and do not repair them
+    #[arg(long)]
+    dry_run: bool,
     /// Do not wait until it is done; `verify status` shows its progress
     #[arg(long)]
     no_wait: bool,
@@ -94,6 +97,7 @@ impl Compared {
         let name = Named::or_only(client, self.name).await?;
         let request = CheckRequest {
             source: true,
+            dry_run: self.dry_run,
             data: self.full,
             ..CheckRequest::default()
         };

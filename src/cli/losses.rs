@@ -53,7 +53,8 @@ pub struct Lost {
     pub before: Option<Position>,
 }
 
-/// The instants that cannot be restored without these snapshots. Every instant of a range needs a snapshot at or before it.
+/// The instants that cannot be restored without these snapshots. Every instant of a range needs a snapshot at or before it,
+/// and none before a repair gives an instant after it.
 pub fn lost(timeline: &Timeline, going: &[&SnapshotId]) -> Vec<Lost> {
     let of_range = |range: &TimelineRange| {
         let is_in_range = |view: &&SnapshotView| {
@@ -65,17 +66,30 @@ pub fn lost(timeline: &Timeline, going: &[&SnapshotId]) -> Vec<Lost> {
                 .is_some_and(|at| (range.range.from..=range.range.to).contains(&at));
             view.complete && is_of && is_within
         };
-        let staying = timeline.snapshots.iter().filter(|view| !going.contains(&&view.id));
-        let first = staying.filter(is_in_range).filter_map(|view| view.at).min();
-        let is_lost = first.is_none_or(|first| first > range.range.from);
-        is_lost.then(|| Lost {
-            replica_set: range.replica_set.clone(),
-            from: range.range.from,
-            to: first.is_none().then_some(range.range.to),
-            before: first,
-        })
+        let own = timeline.snapshots.iter().filter(is_in_range);
+        let (gone, staying): (Vec<_>, Vec<_>) = own.partition(|view| going.contains(&&view.id));
+        let repairs = gone
+            .iter()
+            .filter(|view| view.reason == "repair")
+            .filter_map(|view| view.at);
+        let lost_from = |from: Position| {
+            let first = staying.iter().filter_map(|view| view.at).filter(|at| *at >= from).min();
+            (first != Some(from)).then(|| Lost {
+                replica_set: range.replica_set.clone(),
+                from,
+                to: first.is_none().then_some(range.range.to),
+                before: first,
+            })
+        };
+        let mut lost: Vec<Lost> = [range.range.from]
+            .into_iter()
+            .chain(repairs)
+            .filter_map(lost_from)
+            .collect();
+        lost.dedup_by_key(|lost| lost.before);
+        lost
     };
-    timeline.ranges.iter().filter_map(of_range).collect()
+    timeline.ranges.iter().flat_map(of_range).collect()
 }
 
 /// The same, as a sentence.
@@ -163,7 +177,8 @@ mod tests {
         let same = || serde_json::json!({});
         let timeline: Timeline = serde_json::from_value(serde_json::json!({
             "ranges": [{ "replica_set": "shop/rs0", "incarnation": 1, "range": { "from": { "t": 10, "i": 1 }, "to": { "t": 50, "i": 1 } } }],
-            "snapshots": [snapshot("a", 10, same()), snapshot("b", 20, same()), snapshot("c", 30, same())],
+            "snapshots": [snapshot("a", 10, same()), snapshot("b", 20, same()), snapshot("c", 30, same()),
+                snapshot("r", 25, serde_json::json!({ "reason": "repair" }))],
         }))
         .unwrap();
         let lost = |ids: &[&str]| {
@@ -172,7 +187,8 @@ mod tests {
         };
         assert!(lost(&["b", "c"]).starts_with("Every instant"));
         assert!(lost(&["a"]).contains("from 1970-01-01T00:00:10Z (10,1) to before 1970-01-01T00:00:20Z (20,1)"));
-        assert!(lost(&["a", "b", "c"]).contains("to 1970-01-01T00:00:50Z (50,1)"));
+        assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z (30,1)"));
+        assert!(lost(&["a", "b", "r", "c"]).contains("to 1970-01-01T00:00:50Z (50,1)"));
     }
 
     #[test]

@@ -246,6 +246,7 @@ fn show_text(view: &SnapshotView) -> String {
             ),
         ));
     }
+    facts.extend(differed(view).map(|remark| ("repair", remark)));
     if let Some(why) = &view.possibly_inconsistent {
         facts.push((
             "doubt",
@@ -253,6 +254,11 @@ fn show_text(view: &SnapshotView) -> String {
         ));
     }
     pairs(&facts)
+}
+
+fn differed(view: &SnapshotView) -> Option<String> {
+    let until = restore_point::position(view.differed_until?);
+    Some(format!("the backup differed from the source until {until}"))
 }
 
 fn state(view: &SnapshotView) -> String {
@@ -332,6 +338,7 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             view.possibly_inconsistent
                 .as_ref()
                 .map(|why| format!("its members may be inconsistent with one another: {why}")),
+            differed(view),
             view.waits_for.as_ref().map(|what| format!("waits for: {what}")),
         ];
         for remark in remarks.into_iter().flatten() {

@@ -67,6 +67,7 @@ fn text(status: &StatusView) -> String {
     out.push_str(&roles(&status.replica_sets));
     out.push_str(&untested_versions(&status.replica_sets));
     out.push_str(&storage(&status.replica_sets));
+    out.push_str(&comparisons(&status.replica_sets));
     for problem in unalerted_problems(status) {
         out.push_str(&format!("\nalert: {problem}"));
     }
@@ -96,6 +97,7 @@ pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
     out.push_str(&roles(sets));
     out.push_str(&untested_versions(sets));
     out.push_str(&storage(sets));
+    out.push_str(&comparisons(sets));
     for set in sets {
         if let Some(agent) = &set.agent {
             let ago = seconds(agent.seen_seconds_ago);
@@ -134,6 +136,22 @@ fn storage(sets: &[ReplicaSetStatus]) -> String {
         format!("\nstorage: {name}: {}{new}", bytes(*stored))
     });
     shown.collect()
+}
+
+/// How long ago the last complete comparison with the source began, for the replica sets where that is longest.
+fn comparisons(sets: &[ReplicaSetStatus]) -> String {
+    let ages = sets
+        .iter()
+        .filter_map(|set| Some((set.integrity.compared_age_seconds?, &set.name)));
+    let shown = ages.collect::<BTreeSet<_>>().into_iter().rev().take(STORAGE_SHOWN);
+    shown
+        .map(|(age, name)| {
+            format!(
+                "\ncompared with the source: {name}: everything within the last {}",
+                seconds(age)
+            )
+        })
+        .collect()
 }
 
 /// The role of each member of a sharded cluster.

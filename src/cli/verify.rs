@@ -31,10 +31,11 @@ pub enum Verify {
   headwater verify restore shop --at -15m
   headwater verify restore shop/sh0\n")]
     Restore(Tested),
-    /// Compare the backup with its source: definitions of all collections, and a part of the documents or, with --full, all
+    /// Compare the backup with its source, and repair the backup: all definitions, and a part of the documents or, with --full, all
     #[command(before_help = "Examples:
   headwater verify source shop
-  headwater verify source shop --full\n")]
+  headwater verify source shop --full
+  headwater verify source shop --full --dry-run\n")]
     Source(Compared),
     /// Show the last verifications, what is verified automatically, and known damage
     #[command(before_help = "Examples:\n  headwater verify status shop\n")]

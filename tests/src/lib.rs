@@ -24,6 +24,7 @@ pub mod contents;
 pub mod corpus;
 pub mod damage;
 pub mod definitions;
+pub mod divergence;
 pub mod environment;
 pub mod filler_data;
 pub mod fixtures;

@@ -1,126 +1,127 @@
-//! The backup is compared with its source, by real processes. Differences that no oplog entry explains are found, and
-//! nothing else is reported, whatever is written meanwhile.
+//! The backup is compared with its source, by real processes. Differences that no oplog entry explains are found and
+//! repaired, and nothing else is reported, whatever is written meanwhile.
 
 use anyhow::{Context, Result, ensure};
-use bson::{DateTime, Document, doc};
-use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
-use mongodb::Database;
+use bson::{Document, doc};
+use headwater_tests::divergence::{DB, DIFFERENCES, alone, caught_up, diverged, finds_nothing, repair, verify};
+use headwater_tests::verification::{instant_of, until_complete};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use serde_json::Value;
 
 const VERSION: &str = "6.0.5";
 
-async fn compare(headwater: &Headwater) -> Result<(i32, Value)> {
-    let ended = headwater
-        .run(["verify", "source", "default", "--full", "--output", "json"])
-        .await?;
-    let view = serde_json::from_str(&ended.stdout).with_context(|| format!("{}\n{}", ended.stdout, ended.stderr))?;
-    Ok((ended.code, view))
-}
-
-/// Collections of every kind that is compared in its own way.
-async fn fill(shop: &Database) -> Result<()> {
-    for options in [
-        doc! { "create": "log", "capped": true, "size": 100_000 },
-        doc! { "create": "names", "collation": { "locale": "en", "strength": 2 } },
-        doc! { "create": "sizes", "timeseries": { "timeField": "at", "metaField": "of" } },
-        doc! { "create": "empty" },
-        doc! { "create": "large", "viewOn": "orders", "pipeline": [{ "$match": { "size": { "$gt": 5 } } }] },
-        doc! { "create": "clustered", "clusteredIndex": { "key": { "_id": 1 }, "unique": true } },
-    ] {
-        shop.run_command(options).await?;
-    }
-    let many = |collection: &str| shop.collection::<Document>(collection);
-    let text = "x".repeat(2000);
-    for collection in ["orders", "log", "names", "clustered"] {
-        let document = |id: i32| doc! { "_id": id, "size": id % 10, "text": &text };
-        many(collection).insert_many((0..3000).map(document)).await?;
-    }
-    let texts = (0..500).map(|id| doc! { "_id": format!("order {id}"), "size": 1.5 });
-    many("orders").insert_many(texts).await?;
-    let time = |second: i64| DateTime::from_millis(1_700_000_000_000 + second * 1000);
-    let sizes = (0..2000).map(|second| doc! { "at": time(second), "of": second % 7, "size": second });
-    many("sizes").insert_many(sizes).await?;
-    Ok(())
-}
-
-/// Starts the only member without its replica set, so that no oplog entry is written for what `change` does.
-async fn change_past_the_oplog(
-    source: &mut ReplicaSet,
-    change: impl AsyncFnOnce(Database) -> Result<()>,
-) -> Result<()> {
-    let member = source.member_mut(0);
-    member.stop().await?;
-    let set = member.spec_mut().replica_set.take();
-    member.start_again().await?;
-    change(member.client().database("shop")).await?;
-    member.stop().await?;
-    member.spec_mut().replica_set = set;
-    member.start_again().await?;
-    source.primary().await?;
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_was_changed_past_its_oplog_is_noticed() -> Result<()> {
+async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = env
         .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
         .await?;
-    fill(&source.client().database("shop")).await?;
+    let uri = source.uri();
+    let mut headwater = diverged(&env, &mut source, &uri).await?;
+    let before = caught_up(&headwater, &source).await?.to_string();
+
+    // The document in the collection that the backup lacks is found only after that collection was added.
+    let (code, view) = verify(&headwater, "default", &["--dry-run"]).await?;
+    ensure!(code == 10 && view["faults"] == DIFFERENCES - 1, "{view:#}");
+    let status = headwater.json(&["status"]).await?;
+    ensure!(status["deployments"][0]["state"] == "damaged", "{status:#}");
+
+    let findings = repair(&env, &headwater, &source, WorkloadSpec::seeded(3)).await?;
+    for expected in [
+        "compared.orders: the document with _id 0 has other contents at the source, and 29 more differ; repaired at",
+        "compared.added: the document with _id 1 is missing in the backup",
+        "compared.log: the index size_1 is missing in the backup",
+        "compared.system.views: the view with _id",
+    ] {
+        ensure!(findings.contains(expected), "{expected:?} is not in {findings}");
+    }
+    let has_example = |alerts: &Value| {
+        alerts
+            .to_string()
+            .contains("differed from its oplog (compared.")
+            .then_some(())
+    };
+    headwater.until("an alert", &["alerts", "list"], has_example).await?;
+    let status = headwater.run(["status"]).await?.stdout;
+    ensure!(status.contains("compared with the source: default/"), "{status}");
+    let known = headwater.json(&["verify", "status", "default"]).await?;
+    ensure!(known["damage"].as_array().is_some_and(Vec::is_empty), "{known:#}");
+
+    headwater.daemon()?.kill()?;
+    headwater.start_quickstart(&uri, "default").await?;
+    caught_up(&headwater, &source).await?;
+    finds_nothing(&headwater, "default").await?;
+
+    let timeline = headwater.json(&["timeline", "default"]).await?;
+    ensure!(
+        timeline["ranges"].as_array().is_some_and(|all| all.len() == 1),
+        "{timeline:#}"
+    );
+    let snapshots = timeline["snapshots"].as_array().context("no snapshots")?;
+    let last = snapshots
+        .iter()
+        .rfind(|one| one["reason"] == "repair")
+        .context("no repair")?;
+    ensure!(snapshots[0]["differed_until"] == last["at"], "{timeline:#}");
+    let repaired = instant_of(last).context("no instant")?.to_string();
+    let plan = |at| ["restore", "default", "--at", at, "--to-archive", "-", "--dry-run"];
+    let early = headwater.json(&plan(&before)).await?["notes"].to_string();
+    ensure!(
+        early.contains(&format!("differed from the source until {repaired}")),
+        "{early}"
+    );
+
+    // An earlier snapshot with the oplog would give the same instant without the repair.
+    let ended = headwater
+        .run(["verify", "restore", "default", "--at", &repaired])
+        .await?;
+    ensure!(
+        ended.code == 1 && ended.stderr.contains("needs two images"),
+        "{}",
+        ended.stderr
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let mut source = env.replica_set(ReplicaSetSpec::three(VERSION).not_replayable()).await?;
+    let insert = doc! { "insert": "orders", "documents": [{ "_id": 7 }], "writeConcern": { "w": 3 } };
+    source.client().database(DB).run_command(insert).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
-    until_stored(&headwater, source.mark("begun").await?).await?;
-    let (code, view) = compare(&headwater).await?;
-    ensure!(
-        code == 0 && view["state"] == "sound" && view["kind"] == "source",
-        "{view:#}"
-    );
-    ensure!(view["documents"].as_u64() > Some(9000), "{view:#}");
-
-    change_past_the_oplog(&mut source, async |shop: Database| {
-        let orders = shop.collection::<Document>("orders");
-        orders.delete_one(doc! { "_id": 1234 }).await?;
-        let names = shop.collection::<Document>("names");
-        names
-            .update_one(doc! { "_id": 5 }, doc! { "$set": { "size": 77 } })
-            .await?;
-        shop.collection::<Document>("empty")
-            .insert_one(doc! { "_id": "new" })
-            .await?;
-        shop.run_command(doc! {
-            "createIndexes": "log", "indexes": [{ "key": { "size": 1 }, "name": "size_1" }],
-        })
-        .await?;
+    let primary = source.primary().await?;
+    let damaged = (primary + 1) % 3;
+    alone(source.member_mut(damaged), async |db| {
+        let deleted = db.collection::<Document>("orders").delete_one(doc! {}).await?;
+        ensure!(deleted.deleted_count == 1);
         Ok(())
     })
     .await?;
-    until_stored(&headwater, source.mark("changed").await?).await?;
-    let (code, view) = compare(&headwater).await?;
-    ensure!(
-        code == 10 && view["state"] == "damaged" && view["faults"] == 4,
-        "{view:#}"
-    );
-    let findings = view["findings"].to_string();
-    for expected in [
-        "source/shop.orders: the document with _id 1234 does not exist at the source",
-        "source/shop.names: ",
-        "source/shop.empty: ",
-        "source/shop.log: it has other options or indexes at the source",
-    ] {
-        ensure!(findings.contains(expected), "{expected:?} is not in {view:#}");
-    }
-    let alerts = headwater.json(&["alerts", "list"]).await?.to_string();
-    ensure!(alerts.contains("damage") && alerts.contains("source/shop"), "{alerts}");
-
-    // A new initial sync copies the source as it is.
-    let resync = headwater.run(["deployment", "resync", "default", "--yes"]).await?;
-    ensure!(resync.code == 0, "{}", resync.stderr);
-    until_complete(&headwater).await?;
-    until_stored(&headwater, source.mark("copied again").await?).await?;
-    let (code, view) = compare(&headwater).await?;
-    ensure!(code == 0 && view["state"] == "sound", "{view:#}");
+    let everywhere = doc! { "insert": "orders", "documents": [{ "_id": 8 }], "writeConcern": { "w": 3 } };
+    source.client().database(DB).run_command(everywhere).await?;
+    let freeze = doc! { "replSetFreeze": 600 };
+    source
+        .member(damaged)
+        .client()
+        .database("admin")
+        .run_command(freeze)
+        .await?;
+    let intact = 3 - damaged - source.primary().await?;
+    source.member_mut(intact).kill()?;
+    caught_up(&headwater, &source).await?;
+    // The agent reads the primary until its driver has noticed that the secondary is back.
+    let is_reported = |view: &Value| {
+        let findings = view["findings"].to_string();
+        findings.contains("_id 7 differed on a secondary only").then_some(())
+    };
+    headwater
+        .until("the remark", &["verify", "source", "default"], is_reported)
+        .await?;
+    let snapshots = headwater.json(&["snapshot", "list", "default"]).await?.to_string();
+    ensure!(!snapshots.contains("repair"), "{snapshots}");
     Ok(())
 }
 
@@ -136,8 +137,7 @@ async fn writes_of_every_kind_are_no_difference() -> Result<()> {
     let workload = Workload::start(&source, WorkloadSpec::seeded(11)).await?;
     for round in 1..=3 {
         workload.reach(round * 1500).await?;
-        let (code, view) = compare(&headwater).await?;
-        ensure!(code == 0 && view["state"] == "sound", "round {round}: {view:#}");
+        finds_nothing(&headwater, "default").await?;
     }
     workload.stop().await?;
     Ok(())

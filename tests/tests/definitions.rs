@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::definitions::{Kinds, change, define};
+use headwater_tests::divergence::finds_nothing;
 use headwater_tests::verification::{comes_back, until_complete};
 use headwater_tests::{ReplicaSetSpec, TestEnvironment};
 use rand::SeedableRng;
@@ -33,6 +34,7 @@ async fn whatever_the_server_takes_as_a_definition_comes_back() -> Result<()> {
         define(source.client(), &mut rng, 1, 60, Kinds::All).await?;
         change(source.client(), &mut rng).await?;
         let end = comes_back(&env, &headwater, &source).await?;
+        finds_nothing(&headwater, "default").await?;
         let plan = [
             "restore",
             "default",

@@ -122,7 +122,7 @@ async fn a_source_that_was_changed_without_its_oplog_is_noticed() -> Result<()> 
     let alert = until("an alert", || async { Ok(losses(&headwater).await?.pop()) }).await?;
     let text = alert["text"].as_str().unwrap_or_default();
     ensure!(
-        text.contains("shop.lonely") && text.contains("deployment resync default"),
+        text.contains("shop.lonely") && text.contains("verify source default --full"),
         "{text}"
     );
     Ok(())

@@ -170,6 +170,11 @@ const EXCEPTIONS: &[Exception] = &[
     ("cut", "simulation/src/network.rs", TRACE),
     (". cut .", "simulation/src/", TRACE),
     ("link cut", "simulation/src/", TRACE),
+    (
+        "mended",
+        "tests/src/divergence.rs",
+        "a field of the API since release 0.1.0",
+    ),
     ("was mended", "simulation/src/", TRACE),
     ("given up", "simulation/src/", TRACE),
     ("note written", "simulation/src/", TRACE),

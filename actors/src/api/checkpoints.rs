@@ -67,6 +67,7 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         damaged: None,
         members: checkpoint.members.keys().filter_map(member).collect(),
         possibly_inconsistent: None,
+        differed_until: None,
         waits_for: waits_for(checkpoint),
         replica_set: set,
     }
@@ -123,6 +124,7 @@ pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, Snaps
                 whole.documents += view.documents;
                 whole.collections += view.collections;
                 whole.damaged = whole.damaged.take().or(view.damaged);
+                whole.differed_until = whole.differed_until.max(view.differed_until);
                 whole.members.push(view.replica_set);
             }
             None => all.push((

@@ -23,7 +23,10 @@ impl Backup {
     pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, Refusal> {
         let set = self.chosen_set(name, request.replica_set.as_deref())?;
         let kind = match (request.source, request.data) {
-            (true, full) => state::CheckKind::Source(full),
+            (true, full) => state::CheckKind::Source {
+                full,
+                dry_run: request.dry_run,
+            },
             (false, true) => state::CheckKind::Data,
             (false, false) => state::CheckKind::Structure,
         };
@@ -205,7 +208,7 @@ fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
             state::CheckKind::Data => CheckKind::Data,
             state::CheckKind::Scrub => CheckKind::Scrub,
             state::CheckKind::RestoreVerification(_) => CheckKind::RestoreVerification,
-            state::CheckKind::Source(_) => CheckKind::Source,
+            state::CheckKind::Source { .. } => CheckKind::Source,
         },
         snapshot: check.snapshot.clone(),
         state: match standing.state {
@@ -285,7 +288,7 @@ pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -
         // These two read other things than what is stored, or not all of it.
         let is_verification = matches!(
             check.kind,
-            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source(_)
+            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. }
         );
         check.standing.state == state::CheckState::Finished
             && check.standing.faults == 0
@@ -304,13 +307,14 @@ pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -
         .values()
         .flat_map(|damage| damage.snapshots.iter().cloned())
         .collect();
+    let compared = scrub::last_comparison(known).and_then(|comparison| comparison.complete_ms);
+    let age = |at_ms: i64| u64::try_from((now_ms - at_ms) / 1000).unwrap_or(0);
     IntegrityStatus {
         last_sound_check: last_sound.map(rfc3339),
         last_verification: last_verification.map(rfc3339),
-        last_verification_age_seconds: last_verification.map(|at| u64::try_from((now_ms - at) / 1000).unwrap_or(0)),
-        compared_since: scrub::last_comparison(known)
-            .and_then(|comparison| comparison.complete_ms)
-            .map(rfc3339),
+        last_verification_age_seconds: last_verification.map(age),
+        compared_since: compared.map(rfc3339),
+        compared_age_seconds: compared.map(age),
         damaged_objects: known.damage.len() as u64,
         damaged_snapshots: snapshots.into_iter().collect(),
     }

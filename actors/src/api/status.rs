@@ -175,6 +175,9 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
             .map(|(object, damage)| format!("{object}: {}", damage.detail)),
         members: Vec::new(),
         possibly_inconsistent: snapshot.possibly_inconsistent.clone(),
+        differed_until: image
+            .and_then(|image| state.repair_after(set, image.incarnation, image.at.ts))
+            .map(|repair| repair.at.ts.into()),
         waits_for: None,
     }
 }

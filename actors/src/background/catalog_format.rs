@@ -104,6 +104,7 @@ fn of(piece: &CatalogEntry) -> Option<&DeploymentName> {
         | CatalogEntry::OplogStart { set, .. }
         | CatalogEntry::OplogGap { set, .. }
         | CatalogEntry::Condemned { set, .. }
+        | CatalogEntry::Repair { set, .. }
         | CatalogEntry::Damage { set, .. } => Some(set.deployment()),
     }
 }

@@ -135,6 +135,7 @@ fn name(piece: &CatalogEntry) -> String {
         CatalogEntry::Snapshot { set, id, .. } => format!("snapshot {id} of {set}"),
         CatalogEntry::OplogStart { set, .. } | CatalogEntry::OplogGap { set, .. } => format!("the oplog of {set}"),
         CatalogEntry::Condemned { set, .. } => format!("the packs of {set}"),
+        CatalogEntry::Repair { set, .. } => format!("a repair of {set}"),
         CatalogEntry::Damage { object, .. } => format!("the damage of {object}"),
     }
 }

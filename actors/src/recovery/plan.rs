@@ -190,6 +190,7 @@ impl ParsedCatalog {
                 | CatalogEntry::Hold { .. }
                 | CatalogEntry::Purges { .. }
                 | CatalogEntry::Condemned { .. }
+                | CatalogEntry::Repair { .. }
                 | CatalogEntry::Damage { .. } => known.rest.push(piece),
             }
         }

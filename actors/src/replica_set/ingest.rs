@@ -153,6 +153,9 @@ impl ReplicaSetContext {
             .map(|d| d.map(|d| payload.slice_ref(d)))
             .collect::<Result<Vec<_>, _>>()
             .map_err(Refusal::invalid)?;
+        if self.source_reads.receive(header.request, &found) {
+            return Ok(Accepted {});
+        }
         let fetched = FetchedDocuments {
             collection: header.collection,
             documents: found,
@@ -229,7 +232,7 @@ impl ReplicaSetContext {
             self.record_balancer_outcome(report).await?;
         }
         if let Some(report) = request.compared {
-            self.source_reads.report(report);
+            self.source_reads.report(report).await;
         }
         Ok(PollReply {
             compare: self.source_reads.order(),

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use crate::base::child::Waker;
 use crate::base::context::NodeContext;
 use crate::base::encryption::{self, Purpose};
-use crate::replica_set::comparison::{HeadReads, SourceReads};
+use crate::replica_set::comparison::{HeadRequests, SourceReads};
 use crate::replica_set::live_status::LiveStatus;
 
 /// The stores of one incarnation.
@@ -70,7 +70,7 @@ pub struct ReplicaSetContext {
     /// Requests for images, carried out by the child that owns the head.
     pub image_requests: crate::replica_set::image_requests::ImageRequests,
     /// Reads that wait for the child that owns the head.
-    pub head_reads: HeadReads,
+    pub head_requests: HeadRequests,
     /// The open order to the agent for a comparison with the source.
     pub source_reads: SourceReads,
     /// Keeps the groom from deleting images that are not published yet. Locked for reading from the writing of an image's
@@ -134,7 +134,7 @@ impl ReplicaSetContext {
             restore_waker: Waker::default(),
             check_waker: Waker::default(),
             image_requests: crate::replica_set::image_requests::ImageRequests::default(),
-            head_reads: HeadReads::default(),
+            head_requests: HeadRequests::default(),
             source_reads: SourceReads::default(),
             images: Arc::default(),
             head: Arc::default(),

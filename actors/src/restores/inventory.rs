@@ -1,7 +1,7 @@
 //! What a restore can start from: images, and stretches of oplog without a gap.
 
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
-use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId};
+use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::{Base, ContiguousRange};
 use headwater_store::objects::StoreError;
@@ -115,12 +115,13 @@ pub(super) fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef
     })
 }
 
-/// The parts of a stretch that are neither known to be damaged nor removed after a hold.
+/// The parts of a stretch that can be replayed from their begin to their end.
 pub fn undamaged(state: &ControlState, set: &ReplicaSetId, whole: Option<ContiguousRange>) -> Vec<ContiguousRange> {
     whole.map_or_else(Vec::new, |whole| without(whole, &missing_oplog(state, set)))
 }
 
 /// The stretches of the oplog that are known to be damaged, or were removed between a hold and the point-in-time window.
+/// The position of a repair counts too, since its entry lacks what the repair changed.
 fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, Optime, Optime)> {
     let known = state
         .integrity_of(set)
@@ -129,7 +130,12 @@ fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, 
     let removed = state.oplog_gaps.iter().filter(|((of, _), _)| of == set);
     let removed =
         removed.flat_map(|((_, incarnation), gaps)| gaps.iter().map(|(after, until)| (*incarnation, *after, *until)));
-    known.filter_map(|damage| damage.oplog).chain(removed).collect()
+    let repaired = state.repairs_of(set).iter().map(|repair| {
+        let before = Optime::new(Ts(repair.at.ts.0.saturating_sub(1)), repair.at.term);
+        (repair.incarnation, before, repair.at)
+    });
+    let damaged = known.filter_map(|damage| damage.oplog);
+    damaged.chain(removed).chain(repaired).collect()
 }
 
 /// What remains of a stretch without the lost parts: before the first, between them, and after the last.
@@ -141,12 +147,10 @@ fn without(whole: ContiguousRange, lost: &[(Incarnation, Optime, Optime)]) -> Ve
     lost.sort_by_key(|(_, after, _)| *after);
     let (mut left, mut start) = (Vec::new(), whole.start);
     for (_, after, until) in lost {
-        if *after >= start {
-            left.push(ContiguousRange {
-                start,
-                tip: *after,
-                ..whole
-            });
+        // The control state may be ahead of what this node has seen of the store.
+        let tip = whole.tip.min(*after);
+        if tip >= start {
+            left.push(ContiguousRange { start, tip, ..whole });
         }
         start = start.max(*until);
     }
@@ -158,8 +162,6 @@ fn without(whole: ContiguousRange, lost: &[(Incarnation, Optime, Optime)]) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use headwater_model::Ts;
-
     use super::*;
 
     #[test]
@@ -180,6 +182,7 @@ mod tests {
             ),
             (vec![lost(20, 30), lost(25, 35)], vec![range(10, 20), range(35, 50)]),
             (vec![lost(5, 15)], vec![range(15, 50)]),
+            (vec![lost(59, 60), lost(69, 70)], vec![range(10, 50)]),
             (vec![lost(10, 50)], vec![range(10, 10), range(50, 50)]),
             (vec![lost(1, 5), (Incarnation(2), at(20), at(30))], vec![range(10, 50)]),
         ] {

@@ -150,7 +150,7 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
         expiring: expiring(&chosen),
-        remarks: chosen.remarks.clone(),
+        remarks: differed(set, &plan).into_iter().chain(chosen.remarks.clone()).collect(),
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),
@@ -159,6 +159,16 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
     };
     let outline = RestoreTarget { outline, chosen };
     Ok(Planned { plan, view, outline })
+}
+
+/// The warning for an instant that is older than a repair.
+pub(super) fn differed(set: &ReplicaSetContext, plan: &Plan) -> Option<String> {
+    let state = set.ctx.control.state();
+    let repair = state.repair_after(&set.id, plan.incarnation(), plan.until)?;
+    Some(format!(
+        "the backup of {} differed from the source until {}, possibly at this instant too ({})",
+        set.id, repair.at.ts, repair.example
+    ))
 }
 
 /// Where a restore goes, without credentials.

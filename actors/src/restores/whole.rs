@@ -23,7 +23,7 @@ use headwater_store::blocks::Blocks;
 use super::inventory::inventory;
 use super::materialize::materialize;
 use super::outlines::outline;
-use super::plan::{base_name, namespaces, oplog_of, plan_at, plan_kept_at, shown};
+use super::plan::{base_name, differed, namespaces, oplog_of, plan_at, plan_kept_at, shown};
 use super::request::{chosen, extent, selection};
 use super::shared::shared;
 use super::target::{RestoreTarget, refuse_stray_database};
@@ -185,6 +185,7 @@ async fn view(
     bases.dedup();
     let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
     let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
+    let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
     Ok(RestorePlanView {
         replica_set: members.config.id.clone(),
         incarnation: of_config.incarnation(),
@@ -198,7 +199,7 @@ async fn view(
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
         expiring: expiring(chosen),
-        remarks: chosen.remarks.clone(),
+        remarks: warnings.chain(chosen.remarks.clone()).collect(),
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),

@@ -31,6 +31,8 @@ pub struct HeadStore {
     compaction: Option<Running<CompactionResult>>,
     missing: Vec<MissingDocument>,
     written_at_last_image: u64,
+    /// The position of the last image that was written of this head, published or not.
+    pub last_image_at: Option<Optime>,
 }
 
 type Running<T> = Task<Result<T, HeadError>>;
@@ -66,6 +68,7 @@ impl HeadStore {
             compaction: None,
             missing: Vec::new(),
             written_at_last_image,
+            last_image_at: None,
         }
     }
 
@@ -174,6 +177,7 @@ impl HeadStore {
         if let Some(at) = consistent_from {
             self.head.set_consistent_from(at);
         }
+        self.last_image_at = Some(self.head.applied());
         let job = self.head.begin_image(&self.set.id, self.incarnation)?;
         let (image, flushed) = job.run(blocks(&self.set)).await?;
         self.head.finish_flush(flushed);

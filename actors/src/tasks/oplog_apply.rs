@@ -1,5 +1,5 @@
 //! The OplogApply child: once the initial sync is complete, it owns the head, applies the stored oplog, writes images
-//! on request, and publishes recovery images.
+//! on request, and publishes recovery images and repairs.
 //!
 //! A slice is read before the control state. A slice that was there earlier has no entry that must wait for a
 //! checkpoint. A head that applied commits early, for a checkpoint, is ahead of its position. It gives no recovery
@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
+use headwater_cluster::integrity::RepairedImage;
 use headwater_model::{Optime, SnapshotId, Ts};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
@@ -20,9 +21,10 @@ use tokio::time::Instant;
 use crate::base::submit::submit;
 use crate::base::worker::{Fault, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
-use crate::tasks::ddl_in_progress;
+use crate::replica_set::comparison::RepairRequest;
 use crate::tasks::head_store::HeadStore;
 use crate::tasks::source_watch::SourceWatch;
+use crate::tasks::{ddl_in_progress, snapshot};
 
 /// The most slices that one step applies, so that requests for images never wait long.
 const SLICES_A_STEP: usize = 8;
@@ -37,6 +39,8 @@ pub struct OplogApplyWork {
     held: Option<OplogSlice>,
     recovery_image_at: Optime,
     recovery_image_ms: i64,
+    /// The head has all repairs up to this position, and no later one.
+    has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
     looked: Instant,
 }
@@ -67,6 +71,7 @@ impl OplogApplyWork {
             held: None,
             recovery_image_at: applied,
             recovery_image_ms,
+            has_repairs_until: applied,
             oplog: stores.oplog,
             looked: Instant::now(),
         })
@@ -193,7 +198,10 @@ impl OplogApplyWork {
     fn report_missing(&mut self) {
         let missing = self.head.take_missing();
         if !missing.is_empty() {
-            let text = format!("{} changes met no document; resync this deployment", missing.len());
+            let text = format!(
+                "{} changes met no document; `headwater verify source --full` repairs the backup",
+                missing.len()
+            );
             tracing::error!("{text}");
             self.watch.changed_without_oplog(
                 self.recovery_image_at.ts,
@@ -203,15 +211,64 @@ impl OplogApplyWork {
         }
     }
 
-    /// Answers the reads of a comparison with the source, if the head shows what the source shows at its position. It does
+    /// Answers the requests of a comparison with the source, if the head shows what the source shows at its position. It does
     /// not while a prepared transaction is undecided, which may count from an earlier cluster time than its commit entry's.
-    fn answer_reads(&self) {
-        let head = &self.head.head;
-        if self.set.head_reads.is_empty() || head.is_ahead() || head.outlook(head.applied().ts).undecided() > 0 {
-            return;
+    async fn answer_comparison(&mut self) -> Result<(), Fault> {
+        let (head, requests) = (&mut self.head.head, &self.set.head_requests);
+        let applied = head.applied();
+        if requests.is_empty() || head.is_ahead() || head.outlook(applied.ts).undecided() > 0 {
+            return Ok(());
         }
-        for read in self.set.head_reads.take() {
-            read(head);
+        requests.answer_reads(head);
+        let (state, _) = self.set.record()?;
+        let may_repair = || {
+            matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
+                && self.head.last_image_at < Some(applied)
+                && state.may_repair_at(&self.set.id, applied.ts)
+        };
+        match requests.take_repair_if(may_repair) {
+            Some(request) if self.head.head.is_followed_by(&request.repair) => self.repair(request).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets a repair take effect, and publishes the image that preserves it. After a fault the head is opened again, so
+    /// that it never goes on with a repair that the control state lacks.
+    async fn repair(&mut self, request: RepairRequest) -> Result<(), Fault> {
+        let (_, record) = self.set.record()?;
+        self.head.head.apply_repair(&request.repair)?;
+        let written = self.head.image(record.consistent_from).await?;
+        let now_ms = self.set.ctx.host.clock.now_ms();
+        let command = Command::PublishRepair {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            repaired: RepairedImage {
+                snapshot: snapshot::new_id(&self.set.ctx.host)?,
+                image: written.image.clone(),
+                stored_bytes: written.stored_bytes,
+                completed_ms: now_ms,
+                example: request.example,
+            },
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        (self.recovery_image_at, self.recovery_image_ms) = (written.image.at, now_ms);
+        self.has_repairs_until = written.image.at;
+        self.head.take_missing();
+        self.set.live_status.set_trouble("oplog", None);
+        // The comparison may have stopped waiting.
+        let _ = request.answer.send(written.image.at.ts);
+        Ok(())
+    }
+
+    /// Fails if the head lacks a repair: a command that seemed to have failed was applied after the head was opened again.
+    fn require_repairs(&self) -> Result<(), Fault> {
+        let (state, record) = self.set.record()?;
+        match state.repair_after(&self.set.id, record.incarnation, self.has_repairs_until.ts) {
+            Some(_) => Err(Fault::Retry(
+                "the head is opened again from its repaired image".to_owned(),
+            )),
+            None => Ok(()),
         }
     }
 
@@ -256,6 +313,7 @@ fn apply_watched(
 
 impl Work for OplogApplyWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.require_repairs()?;
         let mut pace = NextStep::Idle;
         let mut bound = ApplyLimit::Free;
         for _ in 0..SLICES_A_STEP {
@@ -299,7 +357,7 @@ impl Work for OplogApplyWork {
         self.head.flush_if_needed().await?;
         self.report_missing();
         self.watch.report(&mut self.head.head).await;
-        self.answer_reads();
+        self.answer_comparison().await?;
         let ready = if self.head.head.is_ahead() {
             Vec::new()
         } else {

@@ -95,7 +95,7 @@ impl SourceWatch {
             return;
         }
         let reason = format!(
-            "{what}: the source was changed while it ran without its replica set. `headwater deployment resync {}` reads it again",
+            "{what}: the source was changed while it ran without its replica set. `headwater verify source {} --full` repairs the backup",
             self.set.id.deployment()
         );
         self.events.push(Event {

@@ -88,8 +88,17 @@ impl Listing {
 
 /// Lists everything that belongs in a backup.
 pub async fn list(node: &Member, server_version: &str) -> Result<Listing, SourceError> {
+    list_databases(node, node.databases().await?, server_version).await
+}
+
+/// The same for some databases.
+pub async fn list_databases(
+    node: &Member,
+    databases: Vec<String>,
+    server_version: &str,
+) -> Result<Listing, SourceError> {
     let mut listing = Listing::default();
-    for db in node.databases().await? {
+    for db in databases {
         let command = rawdoc! { "listCollections": 1 };
         let mut batches = node.stored_batches(&db, command, server_version).await?;
         while let Some(batch) = batches.next().await? {

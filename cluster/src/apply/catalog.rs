@@ -75,6 +75,12 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
         CatalogEntry::Damage { set, object, damage } => {
             state.integrity.entry(set).or_default().damage.insert(object, damage);
         }
+        CatalogEntry::Repair { set, repair } => {
+            let repairs = &mut state.integrity.entry(set).or_default().repairs;
+            if !repairs.contains(&repair) {
+                repairs.push(repair);
+            }
+        }
         CatalogEntry::End => state.recovering = false,
     }
     Ok(Response::Done)

@@ -58,7 +58,7 @@ fn forget_old(known: &mut Integrity) {
         CheckKind::Data => 1,
         CheckKind::Scrub => 2,
         CheckKind::RestoreVerification(_) => 3,
-        CheckKind::Source(_) => 4,
+        CheckKind::Source { .. } => 4,
     };
     let mut kept: BTreeMap<u8, usize> = BTreeMap::new();
     let mut gone = Vec::new();

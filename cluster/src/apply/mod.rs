@@ -17,6 +17,7 @@ mod leases;
 mod levels;
 mod nodes;
 pub(crate) mod phases;
+mod repairs;
 mod replica_sets;
 mod restores;
 mod retention;
@@ -242,6 +243,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             released_ms,
         } => holds::release(state, name, *number, *released_ms),
         Command::ExpectPurges { name, patterns } => holds::expect_purges(state, name, patterns),
+        Command::PublishRepair { set, epoch, repaired } => repairs::publish(state, set, *epoch, repaired),
         Command::RaiseLevel { level, nodes } => levels::raise(state, *level, nodes),
     }
 }

@@ -1,7 +1,5 @@
 //! Snapshots are requested, complete, and are removed.
 
-use std::collections::BTreeSet;
-
 use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, limits};
 
 use super::checkpoints;
@@ -11,7 +9,7 @@ use crate::queries::checkpoints::sharded_members;
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::records::retention::Retention;
-use crate::records::snapshots::{DEMAND, Snapshot};
+use crate::records::snapshots::Snapshot;
 use crate::state::State;
 
 pub(crate) fn request(
@@ -57,20 +55,7 @@ pub(crate) fn request(
         let message = format!("{waiting} snapshots of {set} are being taken already; wait for one of them");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
-    let reason = reason.to_owned();
-    let snapshot = Snapshot {
-        incarnation,
-        image: None,
-        asked_ms,
-        completed_ms: None,
-        reason,
-        stored_bytes: 0,
-        tiers: BTreeSet::new(),
-        expires_ms: None,
-        keep: false,
-        checkpoint: None,
-        possibly_inconsistent: None,
-    };
+    let snapshot = Snapshot::requested(incarnation, reason, asked_ms);
     state.snapshots.insert(key, snapshot);
     Ok(Response::Done)
 }
@@ -115,11 +100,11 @@ fn stamp_of(state: &State, set: &ReplicaSetId, id: &SnapshotId, completed_ms: i6
     let deployment = state.deployments.get(set.deployment());
     let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
     let own = state.snapshots.get(&(set.clone(), id.clone()));
-    if own.is_some_and(|own| own.reason == DEMAND) {
+    if own.is_some_and(|own| !own.is_scheduled()) {
         return RetentionTags::base_only(&retention, completed_ms);
     }
     let others = state.snapshots.iter().filter(|((of, _), _)| of == set);
-    let scheduled = others.filter(|(_, other)| other.reason != DEMAND);
+    let scheduled = others.filter(|(_, other)| other.is_scheduled());
     stamp(
         &retention,
         scheduled.filter_map(|(_, other)| other.completed_ms),

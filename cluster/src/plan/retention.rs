@@ -16,7 +16,7 @@ use crate::records::holds::Kept;
 use crate::records::replica_sets::{ImageRef, ReplicaSet};
 use crate::records::response::{RefusalKind, Response};
 use crate::records::restores::RestoreState;
-use crate::records::snapshots::Snapshot;
+use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::state::State;
 
 /// The images with which running restores of the replica set begin, and the image that waits for other members of its
@@ -41,6 +41,7 @@ fn held(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
             replay_from: image.replay_from,
             expires_ms: snapshot.expires_ms,
             keep: snapshot.keep,
+            is_repair: snapshot.reason == REPAIR,
             in_use: used(state, set).any(|used| (used.incarnation, &used.name) == (image.incarnation, &image.name)),
         })
         .collect()
@@ -156,6 +157,11 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
         );
         return Err(Response::refused(RefusalKind::OutOfOrder, message));
     }
+    let mut repairs = state.repairs_of(set).iter();
+    if repairs.any(|repair| repair.incarnation == image.incarnation && image.at < repair.at && repair.at.ts <= until) {
+        let message = format!("{set} was repaired meanwhile; plan the restore again");
+        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+    }
     let floor = oplog_floor(state, set, image.incarnation);
     let is_before_floor = floor.is_some_and(|floor| image.at < floor);
     let mut gaps = oplog_gaps(state, set, image.incarnation);
@@ -197,6 +203,7 @@ impl Reason {
             Reason::LastGood => "it is the last good one",
             Reason::InUse => "a restore reads it",
             Reason::Hold => "a hold keeps it",
+            Reason::Repair => "the instants after a repair begin at it",
         }
     }
 }

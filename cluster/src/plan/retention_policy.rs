@@ -65,6 +65,8 @@ pub struct CompletedSnapshot {
     pub keep: bool,
     /// Whether a running restore reads it.
     pub in_use: bool,
+    /// Whether a repair took effect with it, so that no earlier snapshot gives the instants after it.
+    pub is_repair: bool,
 }
 
 /// Why a snapshot stays.
@@ -82,6 +84,8 @@ pub enum Reason {
     InUse,
     /// A hold keeps it until a user releases the hold.
     Hold,
+    /// Restores to the instants after a repair within the point-in-time window begin with it.
+    Repair,
 }
 
 /// What happens to the snapshots and the oplog of one replica set.
@@ -208,6 +212,7 @@ pub fn plan(
     let mut plan = RetentionPlan::default();
     for snapshot in held {
         let is = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
+        let is_after = |other: &CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
             (Reason::Keep, snapshot.keep),
             (
@@ -215,6 +220,7 @@ pub fn plan(
                 snapshot.expires_ms.is_none_or(|until| until > today_ms),
             ),
             (Reason::Window, is(base)),
+            (Reason::Repair, snapshot.is_repair && base.is_some_and(is_after)),
             (Reason::LastGood, is(last_good)),
             (Reason::InUse, snapshot.in_use),
             (Reason::Hold, is_held(snapshot)),
@@ -295,6 +301,7 @@ mod tests {
             expires_ms,
             keep: false,
             in_use: false,
+            is_repair: false,
         }
     }
 

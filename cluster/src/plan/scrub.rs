@@ -82,7 +82,7 @@ pub fn verification_due(known: &Integrity, interval_s: u64) -> Option<i64> {
 
 /// When the next comparison with the source is due, milliseconds since 1970. `None`: never.
 pub fn comparison_due(known: &Integrity, interval_s: u64) -> Option<i64> {
-    next_due(known, interval_s, |kind| matches!(kind, CheckKind::Source(_)))
+    next_due(known, interval_s, |kind| matches!(kind, CheckKind::Source { .. }))
 }
 
 /// One interval after the last check of such a kind was requested, or after the scrub cycle began if there was none.

@@ -116,6 +116,12 @@ impl Catalog {
                     damage: damage.clone(),
                 })
         });
+        let repairs = state.integrity.iter().flat_map(|(set, integrity)| {
+            integrity.repairs.iter().map(|repair| CatalogEntry::Repair {
+                set: set.clone(),
+                repair: repair.clone(),
+            })
+        });
         Catalog {
             cluster: state.cluster.clone(),
             recoveries: state.recoveries,
@@ -130,6 +136,7 @@ impl Catalog {
                 .chain(holds)
                 .chain(condemned)
                 .chain(damage)
+                .chain(repairs)
                 .collect(),
         }
     }

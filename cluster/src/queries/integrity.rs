@@ -1,14 +1,38 @@
-//! The known damage.
+//! The known damage, and repairs.
 
-use headwater_model::{ReplicaSetId, SnapshotId};
+use headwater_model::{Incarnation, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use crate::records::integrity::{Damage, Integrity};
+use crate::records::integrity::{Damage, Integrity, Repair};
 use crate::state::State;
 
 impl State {
     /// What is known of the integrity of a replica set.
     pub fn integrity_of(&self, set: &ReplicaSetId) -> Option<&Integrity> {
         self.integrity.get(set)
+    }
+
+    /// The repairs of a replica set, oldest first.
+    pub fn repairs_of(&self, set: &ReplicaSetId) -> &[Repair] {
+        self.integrity.get(set).map_or(&[], |known| &known.repairs)
+    }
+
+    /// The last repair, if it came after an instant: the backup differed from its source until then.
+    pub fn repair_after(&self, set: &ReplicaSetId, incarnation: Incarnation, at: Ts) -> Option<&Repair> {
+        let mut repairs = self.repairs_of(set).iter();
+        repairs.rfind(|repair| repair.incarnation == incarnation && repair.at.ts > at)
+    }
+
+    /// Whether a repair may take effect at this position: all images lack it, so they must be older.
+    pub fn may_repair_at(&self, set: &ReplicaSetId, at: Ts) -> bool {
+        let Some(record) = self.replica_sets.get(set) else {
+            return false;
+        };
+        let own = self.snapshots.iter().filter(|((of, _), _)| of == set);
+        let own = own.filter(|(_, snapshot)| snapshot.incarnation == record.incarnation);
+        let images = own.filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        let waiting = super::checkpoints::images(self, set);
+        let mut images = images.chain(waiting).chain(&record.recovery_image);
+        record.phase == Phase::Complete && images.all(|image| image.at.ts < at)
     }
 
     /// The damage that keeps a snapshot from being restored whole.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::deployments::Deployment;
 use super::holds::Hold;
-use super::integrity::Damage;
+use super::integrity::{Damage, Repair};
 use super::replica_sets::ReplicaSet;
 use super::snapshots::Snapshot;
 
@@ -110,5 +110,12 @@ pub enum CatalogEntry {
         after: Optime,
         /// …up to and including this one.
         until: Optime,
+    },
+    /// A repair, across which no oplog may be replayed.
+    Repair {
+        /// The replica set.
+        set: ReplicaSetId,
+        /// The repair.
+        repair: Repair,
     },
 }

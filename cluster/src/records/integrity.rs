@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{CollectionUuid, Incarnation, Optime, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
+use super::replica_sets::ImageRef;
+
 /// The integrity of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Integrity {
@@ -17,6 +19,36 @@ pub struct Integrity {
     pub scrub_cycle: Option<ScrubCycle>,
     /// Damage, by the key of the damaged object.
     pub damage: BTreeMap<String, Damage>,
+    /// Repairs, oldest first. From level 2 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<Repair>,
+}
+
+/// A position at which the head was changed to what the source has. No oplog entry has that change, so an earlier image
+/// gives no instant from this position on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repair {
+    /// The incarnation.
+    pub incarnation: Incarnation,
+    /// The first position that has the repair.
+    pub at: Optime,
+    /// One of the differences, for users.
+    pub example: String,
+}
+
+/// The image of a head that was just repaired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairedImage {
+    /// The id that it gets as a snapshot.
+    pub snapshot: SnapshotId,
+    /// The image.
+    pub image: ImageRef,
+    /// Bytes newly stored for it.
+    pub stored_bytes: u64,
+    /// When it was written, milliseconds since 1970.
+    pub completed_ms: i64,
+    /// One of the differences, for users.
+    pub example: String,
 }
 
 /// The kind of a check.
@@ -32,8 +64,13 @@ pub enum CheckKind {
     /// Restore verification: one instant is made in two ways that must agree; `None` for a random instant.
     #[serde(rename = "Proof")]
     RestoreVerification(Option<Ts>),
-    /// Comparison with the source: of everything if the field is true, otherwise of a part. From level 2 on.
-    Source(bool),
+    /// Comparison with the source. From level 2 on.
+    Source {
+        /// Whether everything is compared, and not only the next part.
+        full: bool,
+        /// Whether differences are only reported, and not repaired.
+        dry_run: bool,
+    },
 }
 
 /// A requested check.
@@ -105,6 +142,14 @@ pub struct Comparison {
     pub from: Option<String>,
     /// Documents that this check has compared.
     pub documents: u64,
+    /// Whether this check has compared the definitions.
+    pub has_definitions: bool,
+    /// Bytes that this check has copied again.
+    pub copied_bytes: u64,
+    /// Whether this cycle has left a difference unrepaired.
+    pub has_differences: bool,
+    /// Whether this cycle has left documents out.
+    pub has_gaps: bool,
     /// When the last complete cycle began. Everything was compared since.
     pub complete_ms: Option<i64>,
 }

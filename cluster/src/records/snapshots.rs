@@ -19,7 +19,7 @@ pub struct Snapshot {
     pub asked_ms: i64,
     /// When it completed.
     pub completed_ms: Option<i64>,
-    /// `schedule`, `demand` or `sync`.
+    /// `schedule`, `demand`, `sync` or `repair`.
     pub reason: String,
     /// Bytes newly stored for it.
     pub stored_bytes: u64,
@@ -38,5 +38,31 @@ pub struct Snapshot {
     pub possibly_inconsistent: Option<String>,
 }
 
-/// The reason of a snapshot that a user requested. It is outside the schedule, and gets the base tier only.
+/// The reason of a snapshot that a user requested.
 pub(crate) const DEMAND: &str = "demand";
+/// The reason of the snapshot with which a repair takes effect.
+pub(crate) const REPAIR: &str = "repair";
+
+impl Snapshot {
+    /// A snapshot that has no image yet.
+    pub(crate) fn requested(incarnation: Incarnation, reason: &str, asked_ms: i64) -> Snapshot {
+        Snapshot {
+            incarnation,
+            image: None,
+            asked_ms,
+            completed_ms: None,
+            reason: reason.to_owned(),
+            stored_bytes: 0,
+            tiers: BTreeSet::new(),
+            expires_ms: None,
+            keep: false,
+            checkpoint: None,
+            possibly_inconsistent: None,
+        }
+    }
+
+    /// Whether it belongs to the schedule. Other snapshots get the base tier only.
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.reason != DEMAND && self.reason != REPAIR
+    }
+}

@@ -197,6 +197,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             until: at(200),
             now_ms: 1_795_360_000_000,
         },
+        crate::samples::repair("repaired", 9_000),
         Command::RaiseLevel {
             level: Level(2),
             nodes: [NodeId(1)].into(),
@@ -273,10 +274,11 @@ fn name(command: &Command) -> &'static str {
         Command::ReleaseHold { .. } => NAMES[61],
         Command::ExpectPurges { .. } => NAMES[62],
         Command::TrimOplogBetween { .. } => NAMES[63],
+        Command::PublishRepair { .. } => NAMES[64],
     }
 }
 
-pub const NAMES: [&str; 64] = [
+pub const NAMES: [&str; 65] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -341,4 +343,5 @@ pub const NAMES: [&str; 64] = [
     "ReleaseHold",
     "ExpectPurges",
     "TrimOplogBetween",
+    "PublishRepair",
 ];

@@ -1,11 +1,14 @@
 //! Checks and damage in the control state.
 
+use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::integrity::{Check, CheckState};
+use headwater_cluster::retention::{self, Reason};
 use headwater_cluster::{Command, Response, State, apply};
 use headwater_model::{Incarnation, limits};
 
 use crate::samples::{
-    ask_check, at, complete, deployment, done, full, report_damage, request, routine, set, snapshot, update_check,
+    ask_check, at, complete, complete_at, deployment, done, full, image, repair, report_damage, request, routine, set,
+    snapshot, update_check,
 };
 
 fn checks(state: &State) -> Vec<(u64, Check)> {
@@ -119,4 +122,25 @@ fn of_a_pack_that_is_gone_nothing_is_damaged() {
     done(&mut state, &gone);
     let known = &state.integrity_of(&set()).unwrap().damage;
     assert_eq!(known.keys().collect::<Vec<_>>(), ["q"]);
+}
+
+#[test]
+fn a_repair_comes_after_every_image_and_stays_while_the_window_needs_it() {
+    let mut state = routine();
+    done(&mut state, &request("before"));
+    done(&mut state, &complete_at("before", 5_000));
+    assert!(apply(&mut state, &repair("repaired", 5_000)).is_refused());
+    assert!(apply(&mut state, &repair("before", 6_000)).is_refused());
+    for _ in 0..2 {
+        done(&mut state, &repair("repaired", 6_000));
+    }
+    assert_eq!(state.repairs_of(&set()).len(), 1);
+    assert_eq!(state.replica_sets[&set()].recovery_image, Some(image(6_000)));
+    let differed = |seconds| state.repair_after(&set(), Incarnation(1), at(seconds).ts).is_some();
+    assert!(differed(5_999) && !differed(6_000));
+    let kept = retention::plan(&state, &set(), 7_000_000).unwrap().kept;
+    let (_, reasons) = kept.iter().find(|(id, _)| *id == snapshot("repaired")).unwrap();
+    assert!(reasons.contains(&Reason::Repair), "{reasons:?}");
+    let pieces = Catalog::of(&state).pieces;
+    assert!(pieces.iter().any(|piece| matches!(piece, CatalogEntry::Repair { .. })));
 }

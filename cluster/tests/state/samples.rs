@@ -315,6 +315,20 @@ pub fn report_damage(object: &str) -> Command {
     }
 }
 
+pub fn repair(id: &str, seconds: u32) -> Command {
+    Command::PublishRepair {
+        set: set(),
+        epoch: Epoch(1),
+        repaired: headwater_cluster::integrity::RepairedImage {
+            snapshot: snapshot(id),
+            image: image(seconds),
+            stored_bytes: 7,
+            completed_ms: i64::from(seconds) * 1000,
+            example: "shop.orders: the document with _id 7 is missing in the backup".to_owned(),
+        },
+    }
+}
+
 pub fn begin_alert(id: &str) -> Command {
     Command::BeginAlert {
         id: id.to_owned(),

@@ -165,8 +165,9 @@ pub fn restorable(bases: &[Base], ranges: &[ContiguousRange]) -> Vec<Restorable>
     out
 }
 
+/// Whether no position lies between two ranges, as before and after a repair.
 fn touches(range: &Restorable, from: Ts, to: Ts) -> bool {
-    from <= range.to && range.from <= to
+    from.0 <= range.to.0.saturating_add(1) && range.from.0 <= to.0.saturating_add(1)
 }
 
 /// The last instant that can be restored from an image: the tip of the oplog, or the image itself if the oplog after it is not

@@ -191,7 +191,7 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool) -> 
         concerned.push("the head".to_owned());
     }
     if finding.kind == DamageKind::Source {
-        return format!("{object}: {detail}; `headwater deployment resync` copies the source again");
+        return format!("{object}: {detail}");
     }
     let concerned = match (&finding.oplog, concerned.is_empty()) {
         (Some((_, after, until)), _) => format!("no instant after {} up to {} can be restored", after.ts, until.ts),

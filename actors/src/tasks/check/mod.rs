@@ -71,7 +71,7 @@ impl CheckWork {
             .filter(|_| level > Level::FIRST)
             .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s));
         if comparison.is_some_and(|due_ms| due_ms <= now_ms) {
-            self.ask(CheckKind::Source(false), now_ms).await?;
+            self.ask_comparison(false).await?;
         }
         match known.and_then(|known| scrub::verification_due(known, self.set.ctx.tuning.verification_interval_s)) {
             Some(due_ms) if due_ms <= now_ms => self.ask(CheckKind::RestoreVerification(None), now_ms).await,
@@ -79,7 +79,8 @@ impl CheckWork {
         }
     }
 
-    /// Compares names, options and indexes of all collections with the source, if it is time to.
+    /// Compares names, options and indexes of all collections with the source, if it is time to. A source in
+    /// which they differ may have other documents too, so a full comparison follows, which also repairs them.
     async fn compare_definitions(&mut self) -> Result<(), Fault> {
         let interval = self.set.ctx.tuning.definitions_interval;
         if interval.is_zero() || self.compared.elapsed() < interval || !self.set.live_status.last_report().is_streamed()
@@ -89,10 +90,17 @@ impl CheckWork {
         self.compared = Instant::now();
         match source::record_definitions(&self.set).await {
             // The next comparison may succeed, and the state of agent and source is reported elsewhere.
-            Err(Fault::Blocked(why)) => tracing::info!(set = %self.set.id, "the definitions were not compared: {why}"),
-            outcome => outcome?,
+            Err(Fault::Blocked(why) | Fault::Retry(why)) => tracing::info!("the definitions were not compared: {why}"),
+            Err(fenced) => return Err(fenced),
+            Ok(true) => self.ask_comparison(true).await?,
+            Ok(false) => {}
         }
         Ok(())
+    }
+
+    async fn ask_comparison(&self, full: bool) -> Result<(), Fault> {
+        let kind = CheckKind::Source { full, dry_run: false };
+        self.ask(kind, self.set.ctx.host.clock.now_ms()).await
     }
 
     async fn begin_scrub_cycle(&self, record: &ReplicaSet, now_ms: i64) -> Result<(), Fault> {

@@ -114,8 +114,8 @@ impl Run {
         if let CheckKind::RestoreVerification(at) = self.kind {
             return self.prove(at).await;
         }
-        if let CheckKind::Source(full) = self.kind {
-            return self.compare(full).await;
+        if let CheckKind::Source { full, dry_run } = self.kind {
+            return self.compare(full, dry_run).await;
         }
         if !self.cursor.images_done {
             self.images().await?;
@@ -130,7 +130,7 @@ impl Run {
                 self.packs().await?;
                 self.oplog(true).await
             }
-            CheckKind::RestoreVerification(_) | CheckKind::Source(_) => Ok(()),
+            CheckKind::RestoreVerification(_) | CheckKind::Source { .. } => Ok(()),
         }
     }
 

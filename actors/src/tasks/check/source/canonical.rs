@@ -1,0 +1,157 @@
+//! Options and indexes in a form that is the same for equal definitions. An oplog entry has a definition as its user
+//! wrote it, and a listing as the server understood it: with fields in another order, numbers of another type, sizes
+//! rounded, and defaults added or left out.
+
+use std::collections::BTreeMap;
+
+use headwater_oplog::collection::index_name;
+use headwater_oplog::raw::{self, Element, kind};
+
+/// Fields that servers set without an entry in the oplog, or that repeat something else.
+const IGNORED: [&[u8]; 5] = [
+    b"storageEngine",
+    b"recordIdsReplicated",
+    b"prepareConstraintValidationLevel",
+    b"ns",
+    b"originalSpec",
+];
+/// Options that are sets of settings. In all other values the order of fields counts, as that of the keys of an index.
+const UNORDERED: [&[u8]; 4] = [
+    b"timeseries",
+    b"clusteredIndex",
+    b"collation",
+    b"changeStreamPreAndPostImages",
+];
+/// Servers before 6.2 round the size of a capped collection up to a multiple of this.
+const CAPPED_STEP: u64 = 256;
+
+/// Each option and each index, by what it is and by its name.
+#[derive(Debug)]
+pub(super) struct Canonical(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
+
+impl Canonical {
+    pub fn of<'a>(options: &[u8], indexes: impl IntoIterator<Item = &'a [u8]>) -> Canonical {
+        let mut settings = settings(options);
+        if settings.contains_key(&b"timeseries"[..]) {
+            // The server derives the validator of buckets, each version in its own way.
+            settings.remove(&b"validator"[..]);
+        }
+        // A clustered index is an option, which a listing repeats as an index with further options of the collection.
+        let clustered = raw::find(options, "clusteredIndex").ok().flatten();
+        let clustered = clustered.and_then(|option| index_name(option.document()?).ok());
+        let named = indexes
+            .into_iter()
+            .map(|spec| (index_name(spec).unwrap_or_default(), spec));
+        let own = named.filter(|(name, _)| Some(*name) != clustered);
+        let indexes = own.map(|(name, spec)| (("index", name.to_vec()), unordered(spec)));
+        let options = settings
+            .into_iter()
+            .map(|(name, value)| (("option", name.to_vec()), value));
+        Canonical(options.chain(indexes).collect())
+    }
+
+    /// The first thing in which the source differs from this backup, for users.
+    pub fn difference(&self, source: &Canonical) -> Option<String> {
+        self.0.keys().chain(source.0.keys()).find_map(|key| {
+            let what = match (self.0.get(key), source.0.get(key)) {
+                (ours, theirs) if ours == theirs => return None,
+                (None, _) => "is missing in the backup",
+                (_, None) => "does not exist at the source",
+                _ => "is different at the source",
+            };
+            // The name of an index may have any length, and a finding may not.
+            Some(format!("the {} {:.60} {what}", key.0, String::from_utf8_lossy(&key.1)))
+        })
+    }
+}
+
+/// The fields of options or of an index that do not have their default.
+fn settings(document: &[u8]) -> BTreeMap<&[u8], Vec<u8>> {
+    let fields = raw::elements(document).flatten();
+    fields.filter_map(|field| Some((field.name, setting(field)?))).collect()
+}
+
+fn setting(field: Element<'_>) -> Option<Vec<u8>> {
+    match (field.name, field.str(), field.number()) {
+        (name, ..) if IGNORED.contains(&name) || field.bool() == Some(false) => None,
+        (b"locale", Some("simple"), _)
+        | (b"validationLevel", Some("strict"), _)
+        | (b"validationAction", Some("error"), _) => None,
+        // Each of these means a capped collection without a limit on the number of documents.
+        (b"max", _, Some(..=0 | 0x7fff_ffff..)) => None,
+        (b"size", _, Some(size)) => Some(size.unsigned_abs().div_ceil(CAPPED_STEP).to_le_bytes().to_vec()),
+        (b"expireAfterSeconds", _, Some(seconds)) => Some(seconds.to_le_bytes().to_vec()),
+        (name, ..) => match field.document() {
+            Some(inner) if UNORDERED.contains(&name) => Some(unordered(inner)),
+            Some(inner) => Some(ordered(inner)),
+            None => Some(value(field)),
+        }
+        .filter(|value| !value.is_empty()),
+    }
+}
+
+fn unordered(document: &[u8]) -> Vec<u8> {
+    joined(settings(document))
+}
+
+fn ordered(document: &[u8]) -> Vec<u8> {
+    joined(
+        raw::elements(document)
+            .flatten()
+            .map(|field| (field.name, value(field))),
+    )
+}
+
+fn joined<'a>(fields: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> Vec<u8> {
+    let field = |(name, value): (&[u8], Vec<u8>)| [name, &[0], &value.len().to_le_bytes(), &value].concat();
+    fields.into_iter().flat_map(field).collect()
+}
+
+fn value(field: Element<'_>) -> Vec<u8> {
+    let double = |number: i64| [&[kind::DOUBLE][..], &(number as f64).to_le_bytes()].concat();
+    match field.kind {
+        kind::INT32 | kind::INT64 => double(field.number().unwrap_or(0)),
+        kind::BOOL => double(field.is_true().into()),
+        kind::DOCUMENT | kind::ARRAY => [vec![field.kind], ordered(field.value)].concat(),
+        other => [&[other], field.value].concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{RawDocumentBuf, rawdoc};
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_server_understands_differently_is_a_difference() {
+        let of =
+            |options: &RawDocumentBuf, index: &RawDocumentBuf| Canonical::of(options.as_bytes(), [index.as_bytes()]);
+        let options = rawdoc! { "capped": true, "size": 5000, "max": 0, "validator": {} };
+        let index = rawdoc! { "v": 2, "key": { "a": 1, "b": -1 }, "name": "ab", "unique": 1, "hidden": false };
+        let logged = of(&options, &index);
+        let listed = of(
+            &rawdoc! { "size": 5120.0, "storageEngine": { "a": 1 }, "capped": true, "validationLevel": "strict" },
+            &rawdoc! { "name": "ab", "key": { "a": 1.0, "b": -1_i64 }, "v": 2, "unique": true, "collation": { "locale": "simple" } },
+        );
+        assert_eq!(logged.difference(&listed), None);
+        let other_order = rawdoc! { "v": 2, "key": { "b": -1, "a": 1 }, "name": "ab", "unique": true };
+        for (source, difference) in [
+            (of(&options, &other_order), "the index ab is different at the source"),
+            (
+                Canonical::of(options.as_bytes(), []),
+                "the index ab does not exist at the source",
+            ),
+            (
+                of(&rawdoc! { "capped": true, "size": 5121 }, &index),
+                "the option size is different at the source",
+            ),
+            (
+                of(&rawdoc! { "capped": true, "size": 5000, "max": 9 }, &index),
+                "the option max is missing in the backup",
+            ),
+        ] {
+            assert_eq!(logged.difference(&source).as_deref(), Some(difference));
+        }
+    }
+}

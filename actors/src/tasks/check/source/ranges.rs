@@ -1,0 +1,198 @@
+//! Reads a collection of the head in ranges of `_id` that the source can read too.
+
+use std::collections::VecDeque;
+
+use headwater_head::{Collection, Head, HeadError, Scan, Scanned};
+use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw::{self, kind};
+use headwater_protocol::comparison::{CompareRead, ContentDigest, DocumentsRead, IdRange, Layout, Wanted};
+
+/// A collection that is compared.
+#[derive(Clone)]
+pub(super) struct Compared {
+    pub uuid: CollectionUuid,
+    pub namespace: Namespace,
+    pub layout: Layout,
+    /// Whether the head may have documents that the source has removed from a capped collection without an entry.
+    pub awaits_trim: bool,
+    has_snapshots: bool,
+    order: Order,
+}
+
+/// How far the source orders `_id`s as the head does.
+#[derive(Clone, Copy)]
+enum Order {
+    Same,
+    /// Values that can contain text are in the order of a collation; the order of types is the same.
+    Collated,
+    /// The source has no index on `_id`.
+    Unknown,
+}
+
+impl Compared {
+    fn of(head: &Head, collection: &Collection) -> Compared {
+        let option = |name: &str| raw::find(collection.options(), name).ok().flatten();
+        let (layout, order) = if has_views(collection) {
+            (Layout::Views, Order::Unknown)
+        } else if option("timeseries").is_some() {
+            (Layout::Buckets, Order::Same)
+        } else if option("autoIndexId").is_some_and(|option| !option.is_true()) {
+            (Layout::Indexed, Order::Unknown)
+        } else if option("collation").is_some() {
+            (Layout::Indexed, Order::Collated)
+        } else {
+            (Layout::Indexed, Order::Same)
+        };
+        Compared {
+            uuid: collection.uuid(),
+            namespace: collection.namespace().clone(),
+            layout,
+            awaits_trim: head.awaits_trim(collection),
+            has_snapshots: head.source_reads_the_past() && !collection.is_capped(),
+            order,
+        }
+    }
+
+    /// The order to read some of its documents.
+    pub fn read(&self, wanted: Wanted) -> CompareRead {
+        CompareRead::Documents(DocumentsRead {
+            db: self.namespace.db.clone(),
+            collection: self.uuid,
+            layout: self.layout,
+            wanted,
+            has_snapshots: self.has_snapshots,
+        })
+    }
+}
+
+/// Whether this collection has the views of its database.
+pub(super) fn has_views(collection: &Collection) -> bool {
+    collection.namespace().coll == "system.views"
+}
+
+/// Whether a range may begin with this document: both sides must agree on which documents come before it.
+fn may_begin_range(order: Order, document: &[u8]) -> bool {
+    raw::id_of(document).is_ok_and(|id| {
+        let has_text = matches!(
+            id.kind,
+            kind::STRING | kind::SYMBOL | kind::DOCUMENT | kind::CODE_WITH_SCOPE
+        );
+        let is_ordered = match order {
+            Order::Same => true,
+            Order::Collated => !has_text,
+            Order::Unknown => false,
+        };
+        // Servers refuse the greatest value as a lower bound.
+        is_ordered && id.kind != kind::MAX_KEY && id.value.len() <= limits::COMPARED_BOUND_MAX_BYTES
+    })
+}
+
+/// What is kept of a document while its range is compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Summary {
+    /// `{_id: …}`.
+    pub id: Vec<u8>,
+    pub fingerprint: u64,
+    pub length: u64,
+}
+
+/// `{_id: …}` of a document. Every stored document has one.
+pub(super) fn id_of(document: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let writer = raw::Writer::begin(&mut out);
+    let written = raw::id_of(document).map(|id| raw::element(&mut out, id));
+    written
+        .and_then(|()| writer.end(&mut out))
+        .map_or_else(|_| Vec::new(), |()| out)
+}
+
+/// Successive documents of the head.
+#[derive(Default)]
+pub(super) struct Range {
+    pub bounds: IdRange,
+    pub digest: ContentDigest,
+    pub bytes: u64,
+    /// The documents, unless they are more than [`limits::COMPARED_RANGE_MAX_DOCUMENTS`].
+    pub documents: Vec<Summary>,
+}
+
+/// The ranges of a collection at one position of the head.
+pub(super) struct Ranges {
+    pub of: Compared,
+    pub at: Ts,
+    from: Option<String>,
+    scan: Scan,
+    /// Documents that were read and belong to the next range.
+    ahead: VecDeque<Scanned>,
+}
+
+impl Ranges {
+    /// Begins at this bound, as [`IdRange`] has it.
+    pub fn open(head: &Head, collection: &Collection, from: Option<String>) -> Result<Ranges, HeadError> {
+        let id = from.as_ref().and_then(|id| hex::decode(id).ok());
+        let key = id.and_then(|id| DocumentKey::of_document(&id).ok());
+        Ok(Ranges {
+            of: Compared::of(head, collection),
+            at: head.applied().ts,
+            from,
+            scan: head.scan(collection.uuid(), key)?,
+            ahead: VecDeque::new(),
+        })
+    }
+
+    /// The next range. The last one has no upper bound.
+    pub async fn next(&mut self) -> Result<Range, HeadError> {
+        let mut range = Range::default();
+        range.bounds.from = self.from.take();
+        loop {
+            if self.ahead.is_empty() {
+                self.ahead = self.scan.next_batch().await?.into();
+            }
+            let Some((_, document, _)) = self.ahead.front() else {
+                return Ok(range);
+            };
+            let is_full = range.bytes >= limits::COMPARED_RANGE_BYTES
+                || range.documents.len() >= limits::COMPARED_RANGE_DOCUMENTS;
+            if is_full && may_begin_range(self.of.order, document) {
+                self.from = Some(hex::encode(id_of(document)));
+                range.bounds.to.clone_from(&self.from);
+                return Ok(range);
+            }
+            let (fingerprint, length) = (self.of.layout.fingerprint(document), document.len() as u64);
+            range.digest.add(fingerprint);
+            range.bytes += length;
+            if range.documents.len() < limits::COMPARED_RANGE_MAX_DOCUMENTS {
+                let id = id_of(document);
+                range.documents.push(Summary {
+                    id,
+                    fingerprint,
+                    length,
+                });
+            }
+            self.ahead.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{RawBson, rawdoc};
+
+    use super::*;
+
+    #[test]
+    fn a_range_begins_only_where_both_sides_have_the_same_order() {
+        for (order, document, may) in [
+            (Order::Same, rawdoc! { "_id": "a" }, true),
+            (Order::Same, rawdoc! { "_id": "a".repeat(2000) }, false),
+            (Order::Same, rawdoc! { "_id": RawBson::MaxKey }, false),
+            (Order::Collated, rawdoc! { "_id": 5 }, true),
+            (Order::Collated, rawdoc! { "_id": "a" }, false),
+            (Order::Collated, rawdoc! { "_id": { "a": 1 } }, false),
+            (Order::Unknown, rawdoc! { "_id": 5 }, false),
+        ] {
+            assert_eq!(may_begin_range(order, document.as_bytes()), may, "{document:?}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The two sides of a comparison: the head, which another child has, and the source, which the agent reads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_head::{Head, Repair};
+use headwater_model::Ts;
+use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember, ContentDigest};
+use tokio::sync::oneshot::Receiver;
+
+use crate::base::worker::Fault;
+use crate::replica_set::ReplicaSetContext;
+
+/// How long the agent may be silent about an order: two of its polls may be lost. One of release 0.1.0 never reports.
+const AGENT_WITHIN: Duration = Duration::from_secs(25);
+/// How long the head may take. It may have to wait 20 s for the next entry of an idle source, and then write an image.
+const HEAD_WITHIN: Duration = Duration::from_secs(60);
+
+/// What the agent has read.
+pub(super) struct SourceAnswer {
+    pub documents: Vec<Bytes>,
+    pub digest: ContentDigest,
+    /// No later entry had an effect on it.
+    pub until: Ts,
+}
+
+/// Access to both sides. Every call fails once the head was opened again, since the repair has missed entries then.
+pub(super) struct Sides {
+    pub set: Arc<ReplicaSetContext>,
+    pub repair: Repair,
+}
+
+async fn of_head<T>(set: &ReplicaSetContext, answer: Receiver<T>) -> Result<T, Fault> {
+    set.head_waker.wake();
+    match tokio::time::timeout(HEAD_WITHIN, answer).await {
+        Ok(answer) => answer.map_err(|_| interrupted()),
+        Err(_) => Err(Fault::Retry(
+            "the head does not keep up with the source; see `headwater status`".to_owned(),
+        )),
+    }
+}
+
+fn interrupted() -> Fault {
+    Fault::Retry("the head was opened again, or a collection was altered while it was repaired".to_owned())
+}
+
+impl Sides {
+    pub async fn open(set: &Arc<ReplicaSetContext>) -> Result<Sides, Fault> {
+        let repair = of_head(set, set.head_requests.read(Ts::ZERO, Head::begin_repair)).await?;
+        Ok(Sides {
+            set: set.clone(),
+            repair,
+        })
+    }
+
+    /// Runs a quick read on the head.
+    pub async fn head<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        self.head_from(Ts::ZERO, read).await
+    }
+
+    /// Waits until the repair has followed all entries up to this position.
+    pub async fn reach(&self, at: Ts) -> Result<(), Fault> {
+        self.head_from(at, |_, _| ()).await
+    }
+
+    async fn head_from<T: Send + 'static>(
+        &self,
+        at_least: Ts,
+        read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        let repair = self.repair.clone();
+        let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| read(head, &repair));
+        let answer = self.set.head_requests.read(at_least, checked);
+        of_head(&self.set, answer).await?.ok_or_else(interrupted)
+    }
+
+    /// Lets the corrections take effect, and returns at which position.
+    pub async fn publish_repair(&self, example: String) -> Result<Ts, Fault> {
+        of_head(&self.set, self.set.head_requests.repair(self.repair.clone(), example)).await
+    }
+
+    /// Lets the agent read the state at this position or a later one; `None` if the collection was dropped.
+    pub async fn source(
+        &self,
+        member: ComparedMember,
+        at: Ts,
+        read: CompareRead,
+    ) -> Result<Option<SourceAnswer>, Fault> {
+        // The header of a frame is BSON, which has signed numbers only.
+        let number = self.set.ctx.host.entropy.number() >> 1;
+        let order = CompareOrder {
+            number,
+            at,
+            member,
+            read,
+        };
+        match self.set.source_reads.ask(order, AGENT_WITHIN).await {
+            Some((CompareOutcome::Read { digest, until }, documents)) => Ok(Some(SourceAnswer {
+                documents,
+                digest,
+                until,
+            })),
+            Some((CompareOutcome::Gone, _)) => Ok(None),
+            Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
+            Some((CompareOutcome::Reading, _)) | None => Err(Fault::Retry(format!(
+                "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
+                AGENT_WITHIN.as_secs()
+            ))),
+        }
+    }
+}
+
+/// The fault for BSON that cannot be compared.
+pub(super) fn malformed(error: impl std::fmt::Display) -> Fault {
+    Fault::Blocked(format!("a document cannot be compared: {error}"))
+}
