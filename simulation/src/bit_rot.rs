@@ -115,7 +115,7 @@ async fn flip(world: &World, rng: &mut StdRng) {
 }
 
 /// Restarts all daemons, so that they have no data in memory.
-async fn restart(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+pub(crate) async fn restart(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
     for daemon in &world.daemons {
         daemon.borrow_mut().kill(rng.next_u64());
         daemon.borrow_mut().boot(&world.parts);
@@ -154,7 +154,7 @@ async fn restores(world: &World, rng: &mut StdRng, must: bool) {
 }
 
 /// Requests a check or a restore verification, and waits for its end.
-async fn ended(world: &World, request: UserRequest, set: Option<String>) -> Result<CheckView, Violation> {
+pub(crate) async fn ended(world: &World, request: UserRequest, set: Option<String>) -> Result<CheckView, Violation> {
     let began = Instant::now();
     let stuck = |what: &str| Violation::Stuck(PATIENCE.as_secs(), what.to_owned());
     let Some(name) = deployment() else {

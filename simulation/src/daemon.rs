@@ -132,7 +132,7 @@ impl Run {
                     count_max_age_ms: 60_000,
                     rest_ms: self.tuning.tend_seconds as i64 * 1000,
                 },
-                // The simulated source answers none of the reads that a comparison needs.
+                // A repair would hide a head that is wrong from the oracles. The divergence drill requests comparisons.
                 comparison_interval_s: 0,
                 definitions_interval: Duration::ZERO,
                 scratch: None,

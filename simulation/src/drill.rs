@@ -96,7 +96,7 @@ async fn drill(world: &Rc<World>) -> Result<(), String> {
     }
 }
 
-fn newest(source: &Shared) -> Ts {
+pub(crate) fn newest(source: &Shared) -> Ts {
     let source = set::lock(source);
     source.oplog.position(source.oplog.count()).ts
 }

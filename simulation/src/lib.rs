@@ -25,6 +25,7 @@ pub mod chaos;
 pub mod cluster_restores;
 pub mod daemon;
 pub mod disk;
+pub mod divergence;
 pub mod drill;
 pub mod entropy;
 pub mod http_client;

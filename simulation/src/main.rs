@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants;
-use simulation::run::{Options, Outcome, run};
+use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::Mode;
 
 const USAGE: &str = "\
@@ -17,6 +17,8 @@ usage: simulation --seed N [--trace]
 options: --lite           simulations without faults
          --sharded        only the seeds with a sharded cluster
          --plant NAME     adds a mutant: a bug that an oracle must find
+         --drill          every database is dropped, and ten days pass
+         --diverge        the source differs from its oplog
          --hash           prints the hash of every seed's trace";
 
 struct Arguments {
@@ -54,7 +56,7 @@ fn arguments() -> Result<Arguments, String> {
             mode: Mode::Swarm,
             print: false,
             mutant: None,
-            drill: false,
+            drill: None,
         },
     };
     let mut arguments = std::env::args().skip(1);
@@ -80,7 +82,8 @@ fn arguments() -> Result<Arguments, String> {
             "--hash" => parsed.hash = true,
             "--sharded" => parsed.sharded = true,
             "--lite" => parsed.options.mode = Mode::Lite,
-            "--drill" => parsed.options.drill = true,
+            "--drill" => parsed.options.drill = Some(Drill::Ransom),
+            "--diverge" => parsed.options.drill = Some(Drill::Divergence),
             "--plant" => {
                 let name = value()?;
                 parsed.options.mutant =
@@ -105,7 +108,11 @@ fn arguments() -> Result<Arguments, String> {
 
 fn again(outcome: &Outcome, options: &Options) -> String {
     let lite = if options.mode == Mode::Lite { " --lite" } else { "" };
-    let drill = if options.drill { " --drill" } else { "" };
+    let drill = match options.drill {
+        Some(Drill::Ransom) => " --drill",
+        Some(Drill::Divergence) => " --diverge",
+        None => "",
+    };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
     format!(
         "cargo run -p simulation -- --seed {}{lite}{drill}{plant} --trace",

@@ -19,7 +19,9 @@ use crate::oracle::{Violation, chain, raft};
 use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
-use crate::{bit_rot, chaos, cluster_restores, drill, entropy, members, mutants_active, time, trace, user_actions};
+use crate::{
+    bit_rot, chaos, cluster_restores, divergence, drill, entropy, members, mutants_active, time, trace, user_actions,
+};
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +32,17 @@ pub struct Options {
     pub print: bool,
     /// The mutant to activate.
     pub mutant: Option<Mutant>,
-    /// Runs only the ransom drill.
-    pub drill: bool,
+    /// The drill that runs in place of the usual phases.
+    pub drill: Option<Drill>,
+}
+
+/// A fixed story in the world of a seed.
+#[derive(Clone, Copy, Debug)]
+pub enum Drill {
+    /// See [`drill`].
+    Ransom,
+    /// See [`divergence`].
+    Divergence,
 }
 
 /// The result of a run.
@@ -127,8 +138,10 @@ fn here(seed: u64, options: Options) -> Outcome {
 async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     time::begin();
     let mut draw = Draw::of(seed, options.mode);
-    if options.drill {
-        drill::adapt(&mut draw);
+    match options.drill {
+        Some(Drill::Ransom) => drill::adapt(&mut draw),
+        Some(Drill::Divergence) => divergence::adapt(&mut draw),
+        None => {}
     }
     if options.print {
         println!("{draw:#?}");
@@ -136,8 +149,12 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     trace::line(&format!("{draw:?}"));
     let world = Rc::new(World::begin(draw));
     let violation = match options.drill {
-        true => drill::ransom(&world).await,
-        false => phases(&world).await,
+        Some(Drill::Ransom) => drill::ransom(&world).await,
+        Some(Drill::Divergence) => {
+            let failed = divergence::drill(&world).await.err();
+            world.parts.oracle.violation().or(failed)
+        }
+        None => phases(&world).await,
     };
     world.end();
     (violation.map(|violation| violation.to_string()), time::elapsed_ms())

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants::Mutant;
-use simulation::run::{Options, Outcome, run};
+use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::{Draw, Mode};
 use simulation::trace::MARKS;
 
@@ -17,7 +17,7 @@ const SWARM: Options = Options {
     mode: Mode::Swarm,
     print: false,
     mutant: None,
-    drill: false,
+    drill: None,
 };
 
 /// The seeds that every change must pass.
@@ -349,10 +349,19 @@ fn a_world_without_faults_is_clean() {
 fn ten_days_after_every_database_was_dropped_the_last_instant_before_is_restored() {
     let drill = Options {
         mode: Mode::Lite,
-        drill: true,
+        drill: Some(Drill::Ransom),
         ..SWARM
     };
     none_failed(&all(1..2, drill));
+}
+
+#[test]
+fn a_source_that_differs_from_its_oplog_is_found_and_repaired() {
+    let drill = Options {
+        drill: Some(Drill::Divergence),
+        ..SWARM
+    };
+    none_failed(&all(0..8, drill));
 }
 
 #[test]

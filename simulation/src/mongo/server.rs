@@ -49,6 +49,10 @@ impl Mongo {
             // A mutant: reads see the newest state of the primary.
             return self.members[self.primary].applied;
         }
+        let concern = command.get_document("readConcern");
+        if let Ok(time) = concern.and_then(|concern| concern.get_timestamp("atClusterTime")) {
+            return self.oplog.count_at(time.into());
+        }
         let member = &self.members[member];
         if level.unwrap_or("local") == "majority" {
             member.known.min(member.applied)

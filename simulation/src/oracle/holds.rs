@@ -7,7 +7,7 @@ use headwater_cluster::{HoldCause, State};
 #[error("a hold says what happened: no member of the source ever ran alone, but: {0}")]
 pub struct SpuriousHold(String);
 
-/// Every change of a simulated source is in its oplog, so no hold may say otherwise.
+/// While every change of the source is in its oplog, no hold may say otherwise.
 pub fn state(state: &State) -> Result<(), SpuriousHold> {
     let mut holds = state.holds.values().flat_map(|holds| holds.all.values());
     match holds.find(|hold| hold.cause == HoldCause::ChangedWithoutOplog) {

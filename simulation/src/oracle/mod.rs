@@ -202,8 +202,8 @@ pub enum Violation {
     /// The world did not become idle in time.
     #[error("everything converges: after {0} s without faults {1}")]
     Stuck(u64, String),
-    /// The ransom drill failed: see [`crate::drill`].
-    #[error("the ransom drill: {0}")]
+    /// A drill failed: see [`crate::run::Drill`].
+    #[error("the drill: {0}")]
     Drill(String),
     /// A panic in production code.
     #[error("nothing panics: {0}")]
@@ -226,6 +226,7 @@ struct Inner {
     catalog: catalog::Catalog,
     checkpoints: checkpoint::Checkpoints,
     shown: shown::Shown,
+    has_diverged: bool,
     violation: Option<Violation>,
 }
 
@@ -239,6 +240,7 @@ impl Oracle {
                 catalog: catalog::Catalog::default(),
                 checkpoints: checkpoint::Checkpoints::default(),
                 shown: shown::Shown::default(),
+                has_diverged: false,
                 violation: None,
             })),
             store,
@@ -316,7 +318,18 @@ impl Oracle {
         self.judge(|inner, store| inner.catalog.state(daemon, state, store));
         self.judge(|inner, _| inner.checkpoints.state(daemon, state));
         self.judge(|_, _| limits::state(state));
-        self.judge(|_, _| holds::state(state));
+        self.judge(|inner, _| {
+            if inner.has_diverged {
+                Ok(())
+            } else {
+                holds::state(state)
+            }
+        });
+    }
+
+    /// Records that the source differs from its oplog from now on.
+    pub fn expect_divergence(&self) {
+        self.inner.borrow_mut().has_diverged = true;
     }
 
     /// Judges what daemons with feature level 1 receive.
