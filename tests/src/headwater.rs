@@ -23,6 +23,7 @@ pub struct Headwater {
     port: u16,
     daemon: Option<Process>,
     agent: Option<Process>,
+    agent_flags: Vec<&'static str>,
     /// Addresses of the service, if commands shall not call the own daemon only.
     services: Option<String>,
     environment: Vec<(String, String)>,
@@ -61,6 +62,7 @@ impl Headwater {
             port: free_port()?,
             daemon: None,
             agent: None,
+            agent_flags: Vec::new(),
             services: None,
             environment: Vec::new(),
             store: None,
@@ -190,9 +192,18 @@ impl Headwater {
         self.start_agent_as(&self.service(), key)
     }
 
+    /// Adds flags for the agent, from its next start on.
+    pub fn with_agent_flags(mut self, flags: &[&'static str]) -> Headwater {
+        self.agent_flags.extend(flags);
+        self
+    }
+
     fn start_agent_as(&mut self, service: &str, key: &Path) -> Result<()> {
         let mut command = self.logged("agent")?;
-        command.arg("agent").args(["--service", service]);
+        command
+            .arg("agent")
+            .args(["--service", service])
+            .args(&self.agent_flags);
         command.arg("--key-file").arg(key);
         command.arg("--id-file").arg(self.folder.join("agent.id"));
         self.agent = Some(Process::start("headwater agent", &mut command)?);

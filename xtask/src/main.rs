@@ -157,6 +157,22 @@ enum Chore {
         #[arg(long)]
         dev: bool,
     },
+    /// Tests the comparison with the source on real servers, or measures it.
+    Compare {
+        /// `repair` and `sharded`: a hundred differences are repaired under load. `soak`: random writes cause no false alarm.
+        /// `latency`: how much a comparison slows down writes.
+        #[arg(value_parser = ["repair", "sharded", "soak", "latency"])]
+        case: String,
+        /// Minutes of `soak` or `latency`.
+        #[arg(default_value_t = 60.0)]
+        minutes: f64,
+        /// Versions of MongoDB.
+        #[arg(long, value_delimiter = ',', default_value = mongod::DEFAULT_VERSIONS[0])]
+        versions: Vec<String>,
+        /// Uses the build that tests use: slower, but already compiled.
+        #[arg(long)]
+        dev: bool,
+    },
     /// Real mongods for tests and demos.
     #[command(subcommand)]
     Mongod(MongodChore),
@@ -222,6 +238,19 @@ fn main() -> Result<()> {
             ])
         }
         Chore::Stall { rounds, shards, dev } => measured_for("stall", rounds, &shards, dev),
+        Chore::Compare {
+            case,
+            minutes,
+            versions,
+            dev,
+        } => {
+            let arguments = [vec![case, minutes.to_string()], versions].concat();
+            measured(
+                "compare",
+                &arguments.iter().map(String::as_str).collect::<Vec<_>>(),
+                dev,
+            )
+        }
         Chore::Mongod(MongodChore::Install { versions }) => install(&versions),
         Chore::Mongod(MongodChore::Start { version, members }) => start(&version, members),
     }

@@ -1,0 +1,151 @@
+//! The long tests and the measurement of the comparison with the source: `cargo xtask compare` runs this.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use bson::{Document, doc};
+use headwater_tests::bank::latency::{Latencies, Span};
+use headwater_tests::divergence::{DIFFERENCES, caught_up, diverged, fill, finds_nothing, on_a_shard, repair};
+use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, filler_data};
+use tokio::time::{Instant, sleep};
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [case, minutes, versions @ ..] = &arguments[..] else {
+        bail!("expected a case, minutes and versions");
+    };
+    let span = Duration::try_from_secs_f64(minutes.parse::<f64>()? * 60.0)?;
+    for version in versions {
+        let result = match case.as_str() {
+            "repair" => repairs(version).await?,
+            "sharded" => on_a_shard(version).await.map(|()| repaired())?,
+            "soak" => soak(version, span).await?,
+            "latency" => latency(version, span).await?,
+            other => bail!("there is no case {other}"),
+        };
+        println!("{case} on {version}: {result}");
+    }
+    Ok(())
+}
+
+fn repaired() -> String {
+    format!("{DIFFERENCES} differences were found and repaired, and a restore equals the source")
+}
+
+async fn repairs(version: &str) -> Result<String> {
+    let env = TestEnvironment::new().await?;
+    let mut source = env
+        .replica_set(ReplicaSetSpec::single(version).not_replayable())
+        .await?;
+    let uri = source.uri();
+    let headwater = diverged(&env, &mut source, &uri).await?;
+    repair(&env, &headwater, &source, WorkloadSpec::seeded(3)).await?;
+    Ok(repaired())
+}
+
+/// Compares everything again and again under random writes.
+async fn soak(version: &str, span: Duration) -> Result<String> {
+    let env = TestEnvironment::new().await?;
+    let source = env
+        .replica_set(ReplicaSetSpec::single(version).not_replayable())
+        .await?;
+    fill(&source).await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_quickstart(&source.uri(), "default").await?;
+    caught_up(&headwater, &source).await?;
+    let workload = Workload::start(&source, WorkloadSpec::seeded(5).rate(30)).await?;
+    let (began, mut comparisons, mut documents) = (Instant::now(), 0, 0);
+    while began.elapsed() < span {
+        sleep(Duration::from_secs(15)).await;
+        let view = finds_nothing(&headwater, "default").await?;
+        documents += view["documents"].as_u64().context("no count")?;
+        comparisons += 1;
+    }
+    let operations = workload.stop().await?.total();
+    // The daemon has also compared the definitions by itself.
+    let holds = headwater.json(&["hold", "list", "default"]).await?.to_string();
+    if holds.contains("changed_without_oplog") {
+        bail!("a false alarm: {holds}");
+    }
+    Ok(format!(
+        "{comparisons} full comparisons of {documents} documents in all, during {operations} operations, found no \
+         difference and left no range out"
+    ))
+}
+
+/// Alternates comparisons with pauses of the same length. Headwater has a lower priority than the servers, as if it had
+/// a machine of its own; the secondary that is read shares its cores with the primary.
+async fn latency(version: &str, span: Duration) -> Result<String> {
+    let env = TestEnvironment::new().await?;
+    let source = env
+        .replica_set(ReplicaSetSpec::three(version).not_replayable().cache_mib(1024))
+        .await?;
+    filler_data::fill(source.client(), 150_000, 1000).await?;
+    let mut headwater = env
+        .headwater()?
+        .stepping_back()
+        .with_agent_flags(&["--limit-rate", "21MB"]);
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    headwater
+        .json(&["deployment", "add", "default", "--uri", &source.uri()])
+        .await?;
+    caught_up(&headwater, &source).await?;
+    let (latencies, began) = (Latencies::default(), Instant::now());
+    let (mut spans, mut bytes): (Vec<Span>, u64) = (Vec::new(), 0);
+    let stretches = async {
+        while began.elapsed() < span {
+            let from = Instant::now();
+            bytes += finds_nothing(&headwater, "default").await?["bytes"]
+                .as_u64()
+                .context("no bytes")?;
+            spans.push((from, Instant::now()));
+            sleep(from.elapsed()).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        ended = stretches => ended?,
+        ended = write(&source, &latencies) => ended?,
+    }
+    let seconds: f64 = spans.iter().map(|(from, to)| (*to - *from).as_secs_f64()).sum();
+    let (with, without) = latencies.within(&spans);
+    let mut text = format!(
+        "{} comparisons at {:.1} MB/s",
+        spans.len(),
+        bytes as f64 / seconds / 1e6
+    );
+    for ((name, with), (_, without)) in figures(with).into_iter().zip(figures(without)) {
+        text += &format!(
+            "\n  majority write, {name}: {with:.3} ms with, {without:.3} ms without: {:.3} ×",
+            with / without
+        );
+    }
+    Ok(text)
+}
+
+async fn write(source: &ReplicaSet, latencies: &Latencies) -> Result<()> {
+    let db = source.client().database("probe");
+    loop {
+        let began = Instant::now();
+        db.run_command(
+            doc! { "insert": "writes", "documents": [Document::new()], "writeConcern": { "w": "majority" } },
+        )
+        .await?;
+        latencies.record(began);
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// In milliseconds.
+fn figures(mut times: Vec<Duration>) -> [(&'static str, f64); 3] {
+    times.sort();
+    let ms: Vec<f64> = times.iter().map(|time| time.as_secs_f64() * 1000.0).collect();
+    let at = |percent: usize| ms.get(ms.len() * percent / 100).copied().unwrap_or(f64::NAN);
+    [
+        ("p50", at(50)),
+        ("mean", ms.iter().sum::<f64>() / ms.len() as f64),
+        ("p99", at(99)),
+    ]
+}
