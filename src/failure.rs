@@ -19,6 +19,8 @@ pub struct Failure {
     pub help: Option<String>,
     /// Whether the answer was lost, so that the request may have been carried out.
     pub is_unanswered: bool,
+    /// Whether the service goes on working for the request, which should be repeated at once.
+    pub still_planning: bool,
 }
 
 /// The result of a command.
@@ -32,6 +34,7 @@ impl Failure {
             message: message.into(),
             help: None,
             is_unanswered: false,
+            still_planning: false,
         }
     }
 
@@ -90,7 +93,10 @@ pub fn exit_of(kind: RefusalKind) -> Exit {
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let kind = refusal.kind;
-        let failure = Failure::new(exit_of(kind), refusal.message);
+        let failure = Failure {
+            still_planning: refusal.still_planning,
+            ..Failure::new(exit_of(kind), refusal.message)
+        };
         match failure.exit {
             Exit::Auth if kind == RefusalKind::Forbidden => {
                 failure.help("use a key that has this right; `headwater access create` makes one")

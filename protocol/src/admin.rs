@@ -452,10 +452,6 @@ pub struct Rename {
     pub to: String,
 }
 
-/// The beginning of the message with status 503 that asks the client to request a plan again later, because the daemon reads
-/// hours of oplog for it.
-pub const BEING_PLANNED: &str = "the restore is still being planned";
-
 /// Part of the message with status 422 that refuses an instant at which transactions over several shards were prepared.
 pub const UNDECIDED: &str = "not decided in the oplog stored";
 

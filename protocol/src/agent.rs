@@ -469,6 +469,9 @@ pub struct Refusal {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub tail: Option<TailOrder>,
+    /// For `unavailable`: the daemon is reading much oplog for this request and goes on with that, so repeat it at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub still_planning: bool,
 }
 
 /// The kinds of errors, with the HTTP status of each.
@@ -524,6 +527,7 @@ impl Refusal {
             kind,
             message: message.into(),
             tail: None,
+            still_planning: false,
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use headwater_protocol::admin::{At, BEING_PLANNED, Destination, Rename, RestoreOrder, RestorePlanView};
+use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::redact;
 use tokio::time::Instant;
@@ -411,7 +411,7 @@ fn oplog(plan: &RestorePlanView) -> String {
 async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
-            Err(failure) if failure.message.contains(BEING_PLANNED) => {
+            Err(failure) if failure.still_planning => {
                 eprintln!("planning: the changes since the last snapshot are read");
             }
             answered => return answered,

@@ -23,9 +23,8 @@ impl From<AppendError> for Refusal {
         let message = e.to_string();
         match e {
             AppendError::Gap { tail } => Refusal {
-                kind: RefusalKind::Gap,
-                message,
                 tail: Some(tail),
+                ..Refusal::new(RefusalKind::Gap, message)
             },
             AppendError::Stale { .. } => Refusal::new(RefusalKind::Stale, message),
             AppendError::Invalid { .. } => Refusal::new(RefusalKind::Invalid, message),

@@ -7,9 +7,7 @@ use std::time::Duration;
 use headwater_cluster::Command;
 use headwater_cluster::restores::end_time;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::admin::{
-    BEING_PLANNED, Destination, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView,
-};
+use headwater_protocol::admin::{Destination, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::api::backup::Backup;
@@ -164,7 +162,10 @@ const PLANNING_WITHIN: Duration = Duration::from_secs(60);
 async fn within<T>(planning: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     let ended = tokio::time::timeout(PLANNING_WITHIN, planning).await;
     ended.unwrap_or_else(|_| {
-        let message = format!("{BEING_PLANNED}: much oplog has to be read for it; ask again");
-        Err(Refusal::new(RefusalKind::Unavailable, message))
+        let message = "the restore is still being planned: much oplog has to be read for it; ask again";
+        Err(Refusal {
+            still_planning: true,
+            ..Refusal::new(RefusalKind::Unavailable, message)
+        })
     })
 }
