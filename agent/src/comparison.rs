@@ -93,7 +93,7 @@ impl From<StreamError> for Failure {
     fn from(error: StreamError) -> Self {
         Failure::Stream(match error {
             StreamError::Reopen(why) => why,
-            StreamError::Fault(fault) => format!("{fault:?}"),
+            StreamError::Fault(fault) => fault.to_string(),
         })
     }
 }

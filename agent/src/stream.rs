@@ -54,21 +54,11 @@ pub async fn run(
         match end {
             StreamError::Reopen(why) => tracing::info!(%deployment, "opening the stream again: {why}"),
             StreamError::Fault(fault) => {
-                tracing::error!(%deployment, "{}", describe(&fault));
+                tracing::error!(%deployment, "{fault}");
                 stream.report(fault).await;
             }
         }
         tokio::time::sleep(backoff.after_failure(stream.host.entropy.number())).await;
-    }
-}
-
-fn describe(fault: &StreamFault) -> String {
-    match fault {
-        StreamFault::OplogLost { detail } => {
-            format!("the source's oplog does not continue where the backup ended: {detail}")
-        }
-        StreamFault::Unreachable { detail } => format!("the source cannot be read: {detail}"),
-        StreamFault::Refused { detail, cure } => format!("{detail}. To continue: {cure}"),
     }
 }
 

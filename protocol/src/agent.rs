@@ -427,6 +427,23 @@ pub enum StreamFault {
     },
 }
 
+impl std::fmt::Display for StreamFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            StreamFault::OplogLost { detail } => {
+                write!(
+                    f,
+                    "the source's oplog does not continue where the backup ended: {detail}"
+                )
+            }
+            StreamFault::Unreachable { detail } => write!(f, "source not reachable: {detail}"),
+            StreamFault::Refused { detail, cure } => {
+                write!(f, "source refuses: {}; {cure}", detail.trim_end_matches('.'))
+            }
+        }
+    }
+}
+
 /// What the agent must do besides streaming.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PollReply {

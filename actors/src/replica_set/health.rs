@@ -171,18 +171,7 @@ pub(crate) fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Con
         StreamFault::Unreachable { .. } => BackupState::SourceUnreachable,
         StreamFault::Refused { .. } => BackupState::SourceRefuses,
     };
-    Some(Condition::new(state, since_ms, describe(fault)))
-}
-
-/// An agent's fault as users read it.
-pub(crate) fn describe(fault: &StreamFault) -> String {
-    match fault {
-        StreamFault::OplogLost { detail } => {
-            format!("the backup cannot continue from the last stored oplog entry, a new initial sync begins: {detail}")
-        }
-        StreamFault::Unreachable { detail } => format!("source not reachable: {detail}"),
-        StreamFault::Refused { detail, cure } => format!("source refuses: {}; {cure}", detail.trim_end_matches('.')),
-    }
+    Some(Condition::new(state, since_ms, fault.to_string()))
 }
 
 /// Makes one state of all conditions: the worst one.
