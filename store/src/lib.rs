@@ -32,5 +32,6 @@ mod refusal;
 pub mod release;
 pub mod repository;
 pub mod sealed;
+mod slice_error;
 pub mod space;
 pub mod sync_store;

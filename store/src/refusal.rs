@@ -3,8 +3,7 @@
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::objects::StoreError;
-use crate::oplog_store::AppendError;
-use crate::sync_store::SliceError;
+use crate::slice_error::SliceError;
 
 impl From<StoreError> for Refusal {
     fn from(e: StoreError) -> Self {
@@ -18,26 +17,15 @@ impl From<StoreError> for Refusal {
     }
 }
 
-impl From<AppendError> for Refusal {
-    fn from(e: AppendError) -> Self {
-        let message = e.to_string();
-        match e {
-            AppendError::Gap { tail } => Refusal {
-                tail: Some(tail),
-                ..Refusal::new(RefusalKind::Gap, message)
-            },
-            AppendError::Stale { .. } => Refusal::new(RefusalKind::Stale, message),
-            AppendError::Invalid { .. } => Refusal::new(RefusalKind::Invalid, message),
-            AppendError::Store(e) => e.into(),
-        }
-    }
-}
-
 impl From<SliceError> for Refusal {
     fn from(e: SliceError) -> Self {
         let message = e.to_string();
         match e {
             SliceError::Store(e) => e.into(),
+            SliceError::Gap { tail } => Refusal {
+                tail: Some(tail),
+                ..Refusal::new(RefusalKind::Gap, message)
+            },
             SliceError::OutOfOrder { .. } => {
                 Refusal::new(RefusalKind::Conflict, format!("{message}: open the stream again"))
             }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fixture::{INCARNATION, WAYS, at, chain, fail_at, flipped, replica_set, slice};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
-use headwater_store::oplog_store::{AppendError, MergeSettings, OplogStore};
+use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 
 async fn open(objects: &MemoryObjects) -> Result<Arc<OplogStore>, StoreError> {
     OplogStore::open(Arc::new(objects.clone()), "p/", &replica_set(), INCARNATION)
@@ -87,7 +87,7 @@ async fn a_slice_sent_again_answers_the_tip_and_a_gap_says_where_to_go_on() {
         slice(3, 5, ""),
         slice(4, 5, ""),
     ] {
-        assert!(matches!(store.append(wrong).await, Err(AppendError::Gap { tail }) if tail == tip));
+        assert!(matches!(store.append(wrong).await, Err(SliceError::Gap { tail }) if tail == tip));
     }
 }
 
@@ -98,7 +98,7 @@ async fn of_two_writers_at_one_tip_one_wins_and_the_other_learns_where_to_go_on(
     let tip = one.tip().await.unwrap().unwrap();
     let won = one.append(slice(7, 8, &tip.previous_slice)).await.unwrap();
     let lost = two.append(slice(7, 9, &tip.previous_slice)).await;
-    assert!(matches!(lost, Err(AppendError::Gap { tail }) if tail == won));
+    assert!(matches!(lost, Err(SliceError::Gap { tail }) if tail == won));
     assert_eq!(two.append(slice(9, 9, &won.previous_slice)).await.unwrap().after, at(9));
 }
 
@@ -113,7 +113,7 @@ async fn a_writer_that_slept_through_a_merge_cannot_fork_the_chain() {
     let old_tip = asleep.tip().await.unwrap().unwrap();
     assert_eq!(old_tip.after, at(4));
     let fork = asleep.append(slice(5, 30, &old_tip.previous_slice)).await;
-    assert!(matches!(fork, Err(AppendError::Gap { tail }) if tail.after == at(24)));
+    assert!(matches!(fork, Err(SliceError::Gap { tail }) if tail.after == at(24)));
     let again = open(&objects).await.unwrap();
     assert_eq!(again.verify().await.unwrap().range, (at(0), at(24)));
 }
@@ -230,7 +230,7 @@ async fn whatever_call_fails_nothing_acknowledged_is_lost_and_sending_again_conv
                 loop {
                     match store.append(frame.clone()).await {
                         Ok(tip) => break acknowledged = tip.after,
-                        Err(AppendError::Store(_)) => failures += 1,
+                        Err(SliceError::Store(_)) => failures += 1,
                         Err(other) => panic!("{way:?} {k}: {other}"),
                     }
                     // The store that a crash at this moment would leave.
@@ -323,7 +323,7 @@ async fn a_slice_for_an_oplog_that_was_removed_behind_its_writer_is_refused() ->
     for _ in 0..2 {
         let refused = writer.append(slice(7, 8, &tip.previous_slice)).await;
         assert!(
-            matches!(refused, Err(AppendError::Store(StoreError::Refused { .. }))),
+            matches!(refused, Err(SliceError::Store(StoreError::Refused { .. }))),
             "{refused:?}"
         );
     }

@@ -7,32 +7,7 @@ use headwater_protocol::slices::OplogSliceHeader;
 use super::index::{ChainPosition, SliceLocation};
 use super::{OplogStore, keys};
 use crate::objects::{Put, StoreError};
-
-/// Why a slice was not appended.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum AppendError {
-    /// It does not follow the tip.
-    #[error("the slice does not follow the last one stored: continue after {}", tail.after)]
-    Gap {
-        /// The position after which the agent should continue.
-        tail: TailOrder,
-    },
-    /// It names another incarnation.
-    #[error("the slice is stale: {detail}")]
-    Stale {
-        /// The incarnation, and what to do.
-        detail: String,
-    },
-    /// It cannot be a slice of this oplog; sending it again does not help.
-    #[error("the slice is invalid: {detail}")]
-    Invalid {
-        /// What is wrong.
-        detail: String,
-    },
-    /// The oplog cannot be extended or read. Unless the error says otherwise, send the slice again later.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
+use crate::slice_error::SliceError;
 
 /// How a slice relates to the known chain.
 enum Relation {
@@ -49,7 +24,7 @@ impl OplogStore {
     /// here; the caller must have validated the entries.
     ///
     /// After an error of the store the slice may or may not be durable; sending it again resolves that.
-    pub async fn append(&self, frame: Frame) -> Result<TailOrder, AppendError> {
+    pub async fn append(&self, frame: Frame) -> Result<TailOrder, SliceError> {
         let header = self.check(&frame)?;
         let key = keys::slice(&self.folder, header.previous);
         let mut refreshed = false;
@@ -71,7 +46,7 @@ impl OplogStore {
                 Relation::Elsewhere => {}
             }
             if refreshed {
-                return Err(AppendError::Gap { tail: tip.order() });
+                return Err(SliceError::Gap { tail: tip.order() });
             }
             // Another process may have stored more than is known here, and the agent needs the true tip.
             self.refresh().await?;
@@ -117,8 +92,8 @@ impl OplogStore {
         Ok(None)
     }
 
-    fn check(&self, frame: &Frame) -> Result<OplogSliceHeader, AppendError> {
-        let invalid = |detail: String| AppendError::Invalid { detail };
+    fn check(&self, frame: &Frame) -> Result<OplogSliceHeader, SliceError> {
+        let invalid = |detail: String| SliceError::Invalid { detail };
         let header: OplogSliceHeader = frame.header().map_err(|e| invalid(e.to_string()))?;
         if header.replica_set != self.replica_set {
             return Err(invalid(format!(
@@ -130,7 +105,7 @@ impl OplogStore {
             let (found, current) = (header.incarnation, self.incarnation);
             let detail =
                 format!("it belongs to incarnation {found}, the current one is {current}; open the stream again");
-            return Err(AppendError::Stale { detail });
+            return Err(SliceError::Stale { detail });
         }
         let ordered = header.previous.ts < header.first.ts
             && if header.count == 1 {

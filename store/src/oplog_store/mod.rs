@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use crate::json_record;
 use crate::objects::{Objects, StoreError};
-pub use append::AppendError;
+pub use crate::slice_error::SliceError;
 use index::{ChainPosition, Index, Manifest};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};

@@ -33,7 +33,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::fence::Fence;
 use crate::json_record;
 use crate::objects::{Objects, Put, StoreError};
-pub use put::SliceError;
+pub use crate::slice_error::SliceError;
 
 const END: &str = "sync-end";
 const REMOVED: &str = "sync-removed";

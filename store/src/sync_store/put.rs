@@ -4,36 +4,11 @@ use headwater_protocol::frame::Frame;
 use headwater_protocol::slices::SyncSliceHeader;
 
 use super::{Part, SyncStore};
-use crate::objects::{Put, StoreError};
+use crate::objects::Put;
+use crate::slice_error::SliceError;
 
 /// The most parts in which one collection may be scanned.
 const PARTS_MAX: u32 = 4096;
-
-/// Why a sync slice was not accepted.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum SliceError {
-    /// Another slice of the part is expected.
-    #[error("the slice is out of order: send number {next} of this part")]
-    OutOfOrder {
-        /// The expected number.
-        next: u32,
-    },
-    /// It does not fit the state of the sync: the agent should open the stream again.
-    #[error("the slice is stale: {detail}")]
-    Stale {
-        /// Why, and what to do.
-        detail: String,
-    },
-    /// It cannot be a slice of this sync; sending it again does not help.
-    #[error("the slice is invalid: {detail}")]
-    Invalid {
-        /// What is wrong.
-        detail: String,
-    },
-    /// An error of the backing store. The slice may or may not be durable; sending it again resolves that.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
 
 impl SyncStore {
     /// Stores a slice, or finds that it was stored before. Only the frame's header is checked here; the caller must

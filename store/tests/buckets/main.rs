@@ -16,7 +16,7 @@ use headwater_store::backend::open::{StoreUris, open};
 use headwater_store::blocks::Blocks;
 use headwater_store::conformance;
 use headwater_store::objects::{Objects, StoreError};
-use headwater_store::oplog_store::{AppendError, MergeSettings, OplogStore};
+use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 use headwater_store::pack::{PackSettings, PackStore};
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
 use service::Service;
@@ -161,7 +161,7 @@ async fn a_slice_under_a_name_that_was_freed_is_not_acknowledged() {
         let checksum = hex::encode(frames[4].checksum());
         let late = stalled.append(fixture::slice(11, 13, &checksum)).await;
         match late {
-            Err(AppendError::Gap { tail }) => assert_eq!(tail.after, at(40)),
+            Err(SliceError::Gap { tail }) => assert_eq!(tail.after, at(40)),
             other => panic!("{other:?}"),
         }
     }
