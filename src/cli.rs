@@ -11,6 +11,7 @@ mod daemon;
 mod deployment;
 mod deployment_name;
 mod explain;
+mod global;
 mod groom;
 mod hold;
 #[cfg(test)]
@@ -42,16 +43,16 @@ mod waiting;
 use std::ffi::OsString;
 use std::future::Future;
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::client::Client;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::local;
 use crate::output::Format;
+use global::Global;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -75,31 +76,6 @@ pub struct Cli {
     global: Global,
     #[command(subcommand)]
     command: Command,
-}
-
-/// Options of every command.
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Service")]
-pub struct Global {
-    /// Address of the backup server; of several, the first that answers is used [default: the quickstart of this user, else
-    /// http://127.0.0.1:7480]
-    #[arg(
-        long,
-        global = true,
-        value_name = "URL[,URL]",
-        env = "HEADWATER_SERVICE",
-        value_delimiter = ','
-    )]
-    service: Vec<String>,
-    /// File with the API key [default: that of the quickstart of this user]
-    #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_KEY_FILE", value_parser = typed::path())]
-    key_file: Option<PathBuf>,
-    /// CA certificates to trust, PEM, for a backup server with https:// [default: the system's]
-    #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_CA_FILE", value_parser = typed::path())]
-    ca_file: Option<PathBuf>,
-    /// Output format
-    #[arg(long, global = true, value_enum, ignore_case = true, default_value = "table")]
-    output: Format,
 }
 
 #[derive(Debug, Subcommand)]

@@ -7,7 +7,8 @@ use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
 use headwater_config::{agent_read_rate, keys as settings_keys};
 use tokio::sync::watch;
 
-use crate::cli::{Global, daemon, typed};
+use crate::cli::global::Global;
+use crate::cli::{daemon, typed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::logging::{self, LogFormat};

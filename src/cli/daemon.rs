@@ -9,7 +9,8 @@ use headwater_config::{Settings, SettingsError, Sources};
 use headwater_host::real::read_text;
 use headwater_service::Listen;
 
-use crate::cli::{Global, typed};
+use crate::cli::global::Global;
+use crate::cli::typed;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome, file_fault};
 use crate::logging::{self, LogFormat};

@@ -12,9 +12,10 @@ use headwater_protocol::redact;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cli::global::Global;
 use crate::cli::progress::Progress;
 use crate::cli::uri::Source;
-use crate::cli::{Global, agent, daemon, typed};
+use crate::cli::{agent, daemon, typed};
 use crate::client::Client;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};

@@ -8,7 +8,8 @@ use headwater_actors::recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_config::keys as settings_keys;
 use serde::Serialize;
 
-use crate::cli::{Global, daemon, typed};
+use crate::cli::global::Global;
+use crate::cli::{daemon, typed};
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, table};

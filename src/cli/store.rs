@@ -8,7 +8,8 @@ use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
 use serde::Serialize;
 
-use crate::cli::{Global, daemon, typed};
+use crate::cli::global::Global;
+use crate::cli::{daemon, typed};
 use crate::failure::Outcome;
 use crate::node::places;
 use crate::output::Format;

@@ -19,6 +19,7 @@ mod live_blocks;
 mod open;
 mod repair;
 mod state;
+mod stats;
 mod table;
 mod verify;
 mod write;
@@ -42,6 +43,7 @@ use crate::objects::{Objects, StoreError};
 use cache::BlockCache;
 pub use repair::RepairPlan;
 use state::State;
+pub use stats::PackStats;
 pub use verify::{PackVerdict, Unsound};
 
 /// Limits of a pack store.
@@ -67,29 +69,6 @@ impl Default for PackSettings {
             packs_failed: 2,
         }
     }
-}
-
-/// Figures of a pack store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PackStats {
-    /// Readable packs.
-    pub packs: u64,
-    /// Packs whose index is damaged: their blocks count as absent, and are stored again when they are put again.
-    pub damaged_packs: u64,
-    /// Durable blocks.
-    pub blocks: u64,
-    /// Raw bytes of the durable blocks.
-    pub raw_bytes: u64,
-    /// Stored bytes of the durable blocks.
-    pub stored_bytes: u64,
-    /// Blocks made durable since the store was opened.
-    pub blocks_written: u64,
-    /// Stored bytes of the blocks made durable since the store was opened.
-    pub stored_bytes_written: u64,
-    /// Blocks put but not durable yet.
-    pub pending_blocks: u64,
-    /// Memory the index takes, in bytes.
-    pub index_memory: u64,
 }
 
 struct Inner {

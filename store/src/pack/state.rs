@@ -6,9 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use headwater_model::BlockId;
 
-use super::PackStats;
 use super::format::Entry;
 use super::live_blocks::LiveBlocks;
+use super::stats::PackStats;
 use super::table::{Location, Table};
 
 /// Where a block is stored.

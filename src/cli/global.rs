@@ -1,0 +1,33 @@
+//! The options that every command has.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::cli::typed;
+use crate::output::Format;
+
+/// Options of every command.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Service")]
+pub struct Global {
+    /// Address of the backup server; of several, the first that answers is used [default: the quickstart of this user, else
+    /// http://127.0.0.1:7480]
+    #[arg(
+        long,
+        global = true,
+        value_name = "URL[,URL]",
+        env = "HEADWATER_SERVICE",
+        value_delimiter = ','
+    )]
+    pub service: Vec<String>,
+    /// File with the API key [default: that of the quickstart of this user]
+    #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_KEY_FILE", value_parser = typed::path())]
+    pub key_file: Option<PathBuf>,
+    /// CA certificates to trust, PEM, for a backup server with https:// [default: the system's]
+    #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_CA_FILE", value_parser = typed::path())]
+    pub ca_file: Option<PathBuf>,
+    /// Output format
+    #[arg(long, global = true, value_enum, ignore_case = true, default_value = "table")]
+    pub output: Format,
+}
