@@ -22,6 +22,18 @@ const UNORDERED: [&[u8]; 4] = [
     b"collation",
     b"changeStreamPreAndPostImages",
 ];
+/// Options that only one type of index uses. Servers accept them for other types, and leave them out of listings there.
+const OF_ONE_TYPE: [(&str, &[&str]); 3] = [
+    ("2d", &["bits", "min", "max"]),
+    (
+        "2dsphere",
+        &["2dsphereIndexVersion", "coarsestIndexedLevel", "finestIndexedLevel"],
+    ),
+    (
+        "text",
+        &["textIndexVersion", "weights", "default_language", "language_override"],
+    ),
+];
 /// Servers before 6.2 round the size of a capped collection up to a multiple of this.
 const CAPPED_STEP: u64 = 256;
 
@@ -43,7 +55,7 @@ impl Canonical {
             .into_iter()
             .map(|spec| (index_name(spec).unwrap_or_default(), spec));
         let own = named.filter(|(name, _)| Some(*name) != clustered);
-        let indexes = own.map(|(name, spec)| (("index", name.to_vec()), unordered(spec)));
+        let indexes = own.map(|(name, spec)| (("index", name.to_vec()), index(spec)));
         let options = settings
             .into_iter()
             .map(|(name, value)| (("option", name.to_vec()), value));
@@ -65,6 +77,20 @@ impl Canonical {
     }
 }
 
+fn index(spec: &[u8]) -> Vec<u8> {
+    let key = raw::find(spec, "key").ok().flatten().and_then(|key| key.document());
+    let types: Vec<&str> = key
+        .into_iter()
+        .flat_map(raw::elements)
+        .filter_map(|field| field.ok()?.str())
+        .collect();
+    let mut settings = settings(spec);
+    for (_, options) in OF_ONE_TYPE.iter().filter(|(name, _)| !types.contains(name)) {
+        options.iter().for_each(|option| _ = settings.remove(option.as_bytes()));
+    }
+    joined(settings)
+}
+
 /// The fields of options or of an index that do not have their default.
 fn settings(document: &[u8]) -> BTreeMap<&[u8], Vec<u8>> {
     let fields = raw::elements(document).flatten();
@@ -80,18 +106,15 @@ fn setting(field: Element<'_>) -> Option<Vec<u8>> {
         // Each of these means a capped collection without a limit on the number of documents.
         (b"max", _, Some(..=0 | 0x7fff_ffff..)) => None,
         (b"size", _, Some(size)) => Some(size.unsigned_abs().div_ceil(CAPPED_STEP).to_le_bytes().to_vec()),
-        (b"expireAfterSeconds", _, Some(seconds)) => Some(seconds.to_le_bytes().to_vec()),
+        (b"expireAfterSeconds" | b"bits", _, Some(whole)) => Some(whole.to_le_bytes().to_vec()),
+        (b"unique" | b"sparse" | b"background" | b"hidden", ..) => field.is_true().then(|| vec![1]),
         (name, ..) => match field.document() {
-            Some(inner) if UNORDERED.contains(&name) => Some(unordered(inner)),
+            Some(inner) if UNORDERED.contains(&name) => Some(joined(settings(inner))),
             Some(inner) => Some(ordered(inner)),
             None => Some(value(field)),
         }
         .filter(|value| !value.is_empty()),
     }
-}
-
-fn unordered(document: &[u8]) -> Vec<u8> {
-    joined(settings(document))
 }
 
 fn ordered(document: &[u8]) -> Vec<u8> {
@@ -128,7 +151,7 @@ mod tests {
         let of =
             |options: &RawDocumentBuf, index: &RawDocumentBuf| Canonical::of(options.as_bytes(), [index.as_bytes()]);
         let options = rawdoc! { "capped": true, "size": 5000, "max": 0, "validator": {} };
-        let index = rawdoc! { "v": 2, "key": { "a": 1, "b": -1 }, "name": "ab", "unique": 1, "hidden": false };
+        let index = rawdoc! { "v": 2, "key": { "a": 1, "b": -1 }, "name": "ab", "unique": 2, "sparse": 0, "bits": 9 };
         let logged = of(&options, &index);
         let listed = of(
             &rawdoc! { "size": 5120.0, "storageEngine": { "a": 1 }, "capped": true, "validationLevel": "strict" },
