@@ -189,8 +189,12 @@ pub async fn on_a_shard(version: &str) -> Result<()> {
     let mut router = cluster.router().await?;
     router.create_database(DB, "sh0").await?;
     router.shard_collection(&format!("{DB}.orders"), "_id").await?;
+    // A shard takes direct writes only when it has read its chunks.
+    let refresh = doc! { "_flushRoutingTableCacheUpdates": format!("{DB}.orders") };
+    router.on("sh0", "admin", refresh.clone()).await?;
     let uri = cluster.uri();
     let headwater = diverged(&env, cluster.shard_mut(0), &uri).await?;
+    cluster.router().await?.on("sh0", "admin", refresh).await?;
     let load = WorkloadSpec {
         transactions: false,
         ..WorkloadSpec::seeded(3).without_ddl()
