@@ -210,21 +210,25 @@ const FOUND: [(u64, &str); 47] = [
     ),
 ];
 
-fn all(seeds: impl IntoIterator<Item = u64>, options: Options) -> Vec<Outcome> {
-    let seeds: Vec<u64> = seeds.into_iter().collect();
+/// Maps the items on all cores; the results have no order.
+fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let next = AtomicU64::new(0);
-    let outcomes = Mutex::new(Vec::new());
+    let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                    let outcome = run(*seed, options);
-                    outcomes.lock().unwrap().push(outcome);
+                while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
+                    let result = work(item);
+                    results.lock().unwrap().push(result);
                 }
             });
         }
     });
-    let mut outcomes = outcomes.into_inner().unwrap();
+    results.into_inner().unwrap()
+}
+
+fn all(seeds: impl IntoIterator<Item = u64>, options: Options) -> Vec<Outcome> {
+    let mut outcomes = in_parallel(&Vec::from_iter(seeds), |seed| run(*seed, options));
     outcomes.sort_by_key(|outcome| outcome.seed);
     outcomes
 }
@@ -323,12 +327,13 @@ fn every_mutant_is_found() {
     let all = |_: u64| true;
     let with_cluster = |seed: u64| ClusterDraw::of(seed).is_some();
     let with_late_writes = |seed: u64| Draw::of(seed, Mode::Swarm).store.late > 0;
-    let missed_among = |mutants: &[(Mutant, u64)], counts: &dyn Fn(u64) -> bool| -> Vec<(Mutant, u64)> {
+    let missed_among = |mutants: &[(Mutant, u64)], counts: &(dyn Fn(u64) -> bool + Sync)| -> Vec<(Mutant, u64)> {
         let is_missed = |(bug, within): &(Mutant, u64)| {
             let seeds = (0..).filter(|seed| counts(*seed));
             !seeds.take(*within as usize).any(|seed| finds(*bug, seed))
         };
-        mutants.iter().copied().filter(is_missed).collect()
+        let missed = in_parallel(mutants, |mutant| is_missed(mutant).then_some(*mutant));
+        missed.into_iter().flatten().collect()
     };
     let mut missed = missed_among(&MUTANTS, &all);
     missed.extend(missed_among(&MUTANTS_OF_CLUSTERS, &with_cluster));
