@@ -13,7 +13,7 @@ use futures::FutureExt;
 use headwater_host::Backoff;
 use parking_lot::Mutex;
 
-use crate::base::worker::{Fault, Wake, Work, Worker};
+use crate::base::worker::{Fault, NextStep, Wake, Work, Worker};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
@@ -55,9 +55,14 @@ where
     F: Future<Output = Result<W, Fault>>,
 {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+    let (report, mut is_blocked) = (Rc::new(report), false);
     loop {
         let began = tokio::time::Instant::now();
         let fault = match AssertUnwindSafe(build()).catch_unwind().await {
+            Ok(Ok(work)) if is_blocked => {
+                let (report, since) = (Some(report.clone()), tokio::time::Instant::now());
+                run(Retried { work, report, since }, &waker).await
+            }
             Ok(Ok(work)) => {
                 report.running();
                 run(work, &waker).await
@@ -67,6 +72,7 @@ where
         };
         waker.set(None);
         report.failed(&fault);
+        is_blocked = matches!(fault, Fault::Blocked(_));
         if began.elapsed() > STEADY {
             backoff.reset();
         }
@@ -82,6 +88,25 @@ where
             tracing::warn!(failures, "{name} failed and is retried: {fault}");
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Work that was blocked. It counts as running only when it has nothing left to do, or has worked for [`STEADY`]. If every
+/// retry ended its trouble, that would never last long enough for an alert.
+struct Retried<W, R> {
+    work: W,
+    report: Option<Rc<R>>,
+    since: tokio::time::Instant,
+}
+
+impl<W: Work, R: Report> Work for Retried<W, R> {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let next = self.work.step().await?;
+        let has_recovered = next == NextStep::Idle || self.since.elapsed() > STEADY;
+        if let Some(report) = self.report.take_if(|_| has_recovered) {
+            report.running();
+        }
+        Ok(next)
     }
 }
 
@@ -101,7 +126,6 @@ async fn run<W: Work>(work: W, waker: &Waker) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::worker::NextStep;
     use std::cell::Cell;
 
     #[derive(Clone, Default)]
