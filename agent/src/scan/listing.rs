@@ -17,7 +17,7 @@ pub struct FoundCollection {
     pub namespace: Namespace,
     /// Its UUID.
     pub uuid: CollectionUuid,
-    /// Its options, unchanged.
+    /// Its options, as they are stored.
     pub options: RawDocumentBuf,
 }
 
@@ -91,7 +91,8 @@ pub async fn list(node: &Member, server_version: &str) -> Result<Listing, Source
     let mut listing = Listing::default();
     for db in node.databases().await? {
         let command = rawdoc! { "listCollections": 1 };
-        let mut batches = node.stored_batches(&db, command, server_version).await?;
+        // MongoDB 8.3 refuses this command with `rawData` to the role `backup`.
+        let mut batches = node.batches(&db, command, None).await?;
         while let Some(batch) = batches.next().await? {
             for item in batch.documents()? {
                 listing.add(&db, item?, server_version)?;
@@ -106,8 +107,14 @@ fn identity(item: &RawDocument) -> Option<CollectionUuid> {
     CollectionUuid::from_slice(uuid.bytes)
 }
 
+/// The options as they are stored. Every time series is clustered, which the listing of one without a view leaves out.
 fn options(item: &RawDocument) -> RawDocumentBuf {
-    item.get_document("options").map(ToOwned::to_owned).unwrap_or_default()
+    let mut options: RawDocumentBuf = item.get_document("options").map(ToOwned::to_owned).unwrap_or_default();
+    if item.get_str("type").is_ok_and(|kind| kind == "timeseries") && matches!(options.get("clusteredIndex"), Ok(None))
+    {
+        options.append(bson::raw::cstr!("clusteredIndex"), true);
+    }
+    options
 }
 
 /// The database that now has this collection; `None` if it was dropped.
