@@ -15,6 +15,7 @@ use super::part::{Job, Outcome};
 use super::plan::{DocumentCount, Method, ResumeToken, ScanPosition};
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
+use crate::source::member::numbers;
 use crate::source::{Batch, Member, SourceError, privileges, uuid};
 
 /// Some documents of a part, and the position at which the scan continues after them.
@@ -36,6 +37,8 @@ const FAILURES: u32 = 8;
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// A longer `_id` is not used as a position, because the size of a slice's header is limited.
 const PLACE_MAX_BYTES: usize = 64 << 10;
+/// The first series with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
+const START_AT_SINCE: (u32, u32) = (8, 0);
 
 /// Reads until the end of the part, or of its collection.
 pub async fn run(
@@ -45,6 +48,7 @@ pub async fn run(
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let mut reader = Reader::new(job, ctx.settings.slice_bytes, out);
+    reader.has_start_at = numbers(&ctx.server_version) >= START_AT_SINCE;
     if let Some(views) = reader.job.views.take() {
         for view in &views {
             reader.take(view, None).await;
@@ -98,6 +102,10 @@ async fn recover(
     node: &Member,
     error: &SourceError,
 ) -> Result<Option<Outcome>, StreamError> {
+    // A member may have an older version than the one that was asked when the stream was opened.
+    if error.is_unknown_option() && std::mem::take(&mut reader.has_start_at) {
+        return Ok(None);
+    }
     match after(error) {
         ErrorAction::Dropped => return Ok(Some(Outcome::Dropped)),
         ErrorAction::Lookup => {
@@ -145,6 +153,8 @@ struct Reader {
     job: Job,
     /// The position after all documents so far, if it can be expressed.
     place: ScanPosition,
+    /// Whether the server is taken to know `$_startAt`.
+    has_start_at: bool,
     counted: DocumentCount,
     shipped: DocumentCount,
     slicer: Slicer,
@@ -157,6 +167,7 @@ impl Reader {
         let (place, counted) = (job.part.place.clone(), job.part.counted);
         Reader {
             place,
+            has_start_at: false,
             counted,
             shipped: counted,
             slicer,
@@ -232,7 +243,11 @@ impl Reader {
                 if self.job.tokens {
                     command.append(cstr!("$_requestResumeToken"), true);
                     if let ScanPosition::Natural(Some(token)) = place {
-                        command.append(cstr!("$_resumeAfter"), token.token.clone());
+                        let option = match self.has_start_at {
+                            true => cstr!("$_startAt"),
+                            false => cstr!("$_resumeAfter"),
+                        };
+                        command.append(option, token.token.clone());
                     }
                 }
             }
