@@ -15,6 +15,7 @@ use super::chain::Run;
 use super::resume_point::{self, ResumeCheck, ResumePoint};
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
+use crate::source::member::numbers;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
 
@@ -62,6 +63,9 @@ pub async fn run(
                 primary_first = true;
                 why
             }
+            Ok(Pause::Upgraded(version)) => {
+                return Err(StreamError::Reopen(format!("the source runs MongoDB {version} now")).into());
+            }
             Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamFault::OplogLost { detail }).into()),
             Err(error) if error.is_unauthorized() => {
                 let (node, _) = ctx.source.reader().await?;
@@ -88,6 +92,18 @@ enum Pause {
     Overtaken(String),
     /// The entry to continue from is permanently gone.
     Lost(String),
+    /// The source has another version than when the stream was opened. The version decides how collections are read.
+    Upgraded(String),
+}
+
+/// Whether an entry changes the feature compatibility version, which is the last step of an upgrade: all members run the
+/// new program by then, and begin to store data in its formats.
+fn changes_compatibility(entry: &RawDocument) -> bool {
+    entry.get_str("ns").is_ok_and(|ns| ns == "admin.system.version")
+        && entry
+            .get_document("o2")
+            .and_then(|key| key.get_str("_id"))
+            .is_ok_and(|id| id == "featureCompatibilityVersion")
 }
 
 struct Reader<'a> {
@@ -146,6 +162,12 @@ impl Reader<'_> {
                         "entry {at} came after entry {}",
                         self.last
                     )));
+                }
+                if changes_compatibility(entry) {
+                    let version = self.ctx.source.reader().await?.0.version().await?;
+                    if numbers(&version) != numbers(&self.ctx.server_version) {
+                        return Ok(Pause::Upgraded(version));
+                    }
                 }
                 taken = true;
                 if let Some(run) = self.cutter.close_if_full(entry.as_bytes().len()) {
