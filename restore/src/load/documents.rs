@@ -195,7 +195,10 @@ impl Load<'_> {
             return Ok(());
         }
         let pipeline = [doc! { "$group": { "_id": null, "n": { "$sum": 1_i64 } } }];
-        let command = doc! { "aggregate": coll, "pipeline": pipeline, "cursor": {}, "allowDiskUse": true };
+        // With `maxEstimatedScanBytes`, servers from 9.0 on scan a large collection only if a hint asks for that.
+        let command = doc! {
+            "aggregate": coll, "pipeline": pipeline, "cursor": {}, "allowDiskUse": true, "hint": { "$natural": 1 },
+        };
         let reply = self.target.run(db, &to.reading(command)).await?;
         let found = first_batch(&reply).next().and_then(|counted| counted.get("n"));
         let found = found.and_then(number).unwrap_or_default();

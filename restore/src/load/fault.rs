@@ -23,8 +23,8 @@ pub enum LoadFault {
     },
     /// The user may not run a command.
     #[error(
-        "the target does not allow {what}: {detail}; give the user the roles restore and readWriteAnyDatabase on admin, or name another \
-         one in the address"
+        "the target does not allow {what}: {detail}; give the user the roles restore and readWriteAnyDatabase on admin (on a shard of \
+         MongoDB 8.0 or later also directShardOperations), or name another one in the address"
     )]
     Unauthorized {
         /// The command.

@@ -39,6 +39,9 @@ pub(crate) fn majority() -> Document {
 }
 
 pub(crate) mod code {
+    pub const BAD_VALUE: i32 = 2;
+    pub const NO_SUCH_KEY: i32 = 4;
+    pub const STALE_CONFIG: i32 = 13388;
     pub const NAMESPACE_NOT_FOUND: i32 = 26;
     pub const NAMESPACE_EXISTS: i32 = 48;
     pub const UNAUTHORIZED: i32 = 13;
@@ -56,9 +59,9 @@ pub(crate) mod code {
     pub const ASSERTIONS_FROM: i32 = 10_000;
     /// Assertions about the server's own state: shut down, interrupted, a database whose name differs by case only, a full disk.
     pub const OF_THE_PLACE: [i32; 6] = [11600, 11601, 11602, 13297, 13388, 14031];
-    /// Temporary errors: the node changed its role or cannot be reached for a while. Another attempt may find a primary.
-    pub const PASSING: [i32; 16] = [
-        6, 7, 64, 89, 91, 112, 134, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436, 50,
+    /// Temporary errors: the node changed its role, cannot be reached for a while, or is overloaded (462).
+    pub const PASSING: [i32; 17] = [
+        6, 7, 64, 89, 91, 112, 134, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436, 50, 462,
     ];
 }
 
@@ -222,7 +225,7 @@ impl Target {
 
     /// The documents that a command lists. The driver would refuse definitions with text that is not UTF-8, so they are decoded
     /// here.
-    async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
+    pub(crate) async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
         let mut patience = self.patience();
         loop {
             match self.listed_once(db, command).await {
@@ -279,7 +282,7 @@ impl Target {
         let database = self.client.database(db);
         let mut patience = self.patience();
         loop {
-            let failure = match database.run_raw_command(command.clone()).await {
+            let failure = match database.run_raw_command(without_time_limit(command.clone())).await {
                 Ok(reply) => match passing_write_error(&reply) {
                     None => return Ok(patience.rewarded(reply)),
                     // The primary has written it, and a retry would only wait for the majority again. A resumed load sends it
@@ -342,6 +345,16 @@ impl Target {
             },
         }
     }
+}
+
+/// From 8.0 on, the cluster parameter `defaultMaxTimeMS` limits reads that name no limit. It is meant for queries of users:
+/// the count of a large collection would fail in every attempt.
+fn without_time_limit(mut command: RawDocumentBuf) -> RawDocumentBuf {
+    let name = command.iter_elements().next().and_then(Result::ok);
+    if name.is_some_and(|name| matches!(name.key().as_str(), "find" | "aggregate" | "count")) {
+        command.append(bson::raw::cstr!("maxTimeMS"), 0);
+    }
+    command
 }
 
 /// Retries a command until it succeeds, fails permanently, or the time is up.
