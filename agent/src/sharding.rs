@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use headwater_model::DeploymentName;
+use headwater_model::ids::CONFIG_SHARD;
 use headwater_protocol::agent::{ClusterReport, MemberReport, StreamFault};
 
 use crate::context::StreamError;
@@ -11,9 +12,6 @@ use crate::source::{Hello, Member, Source, SourceError};
 
 /// Time between two inspections of a cluster.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The name that MongoDB 8.0 and later give to the config servers when they are a shard as well.
-const CONFIG_SHARD: &str = "config";
 
 /// Reads which members a cluster has, from a mongos or a config server.
 pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Result<ClusterReport, StreamError> {
@@ -40,12 +38,9 @@ fn members(config_servers: MemberReport, shards: &[Document]) -> Result<Vec<Memb
     let mut members = vec![config_servers];
     for shard in shards {
         if shard.get_str("_id").is_ok_and(|name| name == CONFIG_SHARD) {
-            return Err(refused(
-                "this cluster has a config shard: its config servers store users' data too, which Headwater does not \
-                 support yet",
-                "make them dedicated config servers: run db.adminCommand({ transitionToDedicatedConfigServer: 1 }) at a \
-                 mongos, move the databases that it lists with movePrimary, and repeat it until it reports completed",
-            ));
+            // The backup of the config servers has all their databases. A restore reads from the routing tables whether
+            // they were a shard at its instant, so the backup continues when they become one or stop being one.
+            continue;
         }
         members.push(shard_of(shard).ok_or_else(|| {
             let detail = format!(
@@ -198,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_shard_is_refused_by_its_name() {
+    fn config_servers_that_are_a_shard_too_are_one_member() {
         let config_servers = MemberReport {
             set: "cfg".to_owned(),
             shard: None,
@@ -211,13 +206,6 @@ mod tests {
             found.iter().map(|member| &member.set[..]).collect::<Vec<_>>(),
             ["cfg", "s1"]
         );
-        let Err(StreamError::Fault(StreamFault::Refused { detail, cure })) = members(config_servers, &[config, shard])
-        else {
-            panic!("it was not refused")
-        };
-        assert!(
-            detail.contains("config shard") && cure.contains("transitionToDedicatedConfigServer"),
-            "{detail}; {cure}"
-        );
+        assert_eq!(members(config_servers, &[config, shard]).unwrap(), found);
     }
 }

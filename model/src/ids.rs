@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
+/// The name that MongoDB 8.0 and later give to the config servers of a cluster when they are a shard as well. No other
+/// shard can have it.
+pub const CONFIG_SHARD: &str = "config";
+
 /// A name that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name:?} cannot be a {kind}: use 1 to {max} of the characters a-z A-Z 0-9 . _ -, not beginning with a dot")]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use headwater_cluster::sharding::Role;
 use headwater_cluster::{Restore, State};
+use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{DeploymentName, ReplicaSetId, Ts};
 use headwater_protocol::admin::{At, Destination, Range, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -101,6 +102,9 @@ impl Members {
     }
 
     fn shard(&self, name: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
+        if name == CONFIG_SHARD {
+            return Ok(&self.config);
+        }
         self.shards.get(name).ok_or_else(|| {
             refused(format!(
                 "shard {name} was in the cluster then, and there is no backup of it; choose an instant from `headwater timeline`"
@@ -144,6 +148,10 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let mut plans = vec![(members.config.clone(), config_plan)];
     let mut owned = Vec::new();
     for shard in routing.shards().keys() {
+        if shard == CONFIG_SHARD {
+            owned.push(Owned::new(shard, config.source.clone(), routing.clone()));
+            continue;
+        }
         let set = members.shard(shard)?;
         let plan = plan_at(set, &at).await?;
         let source = outline(set, &plan).await?.source;
@@ -223,11 +231,17 @@ fn check(request: &RestoreRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks that every member has a target, and every target is a member.
+/// Checks that every member has a target, and every target is a member. A config shard has that of the config servers.
 fn check_targets(routing: &Routing, config: &str, targets: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let members: Vec<&str> = [config]
         .into_iter()
-        .chain(routing.shards().keys().map(String::as_str))
+        .chain(
+            routing
+                .shards()
+                .keys()
+                .map(String::as_str)
+                .filter(|shard| *shard != CONFIG_SHARD),
+        )
         .collect();
     let missing: Vec<&str> = members.iter().copied().filter(|m| !targets.contains_key(*m)).collect();
     let unknown: Vec<&str> = targets
@@ -315,7 +329,7 @@ async fn open_part(
     extent: Extent,
 ) -> Result<Opened, Refusal> {
     let plan = plan_kept_at(&members.config, at, restore).await?;
-    // Of the config servers only definitions are needed.
+    // Of the config servers only definitions are needed here. If they are a shard too, they are read again as one.
     let config = materialize(&members.config, &plan, scratch.clone(), Extent::outline()).await?;
     let version = config.source_version().to_owned();
     let routing = Arc::new(routing(&config).await?);
@@ -346,7 +360,11 @@ impl Opened {
         config_chosen.items.retain(|item| is_account(&item.kind));
         let mut shards = Vec::new();
         for shard in self.shards {
-            let chosen = chosen(&shard, request).await?;
+            let mut chosen = chosen(&shard, request).await?;
+            if shard.shard() == CONFIG_SHARD {
+                // Its accounts are those of the config servers.
+                chosen.items.retain(|item| !is_account(&item.kind));
+            }
             shards.push((shard, chosen));
         }
         let old = OldCluster {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bson::raw::cstr;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use headwater_model::Namespace;
+use headwater_model::ids::CONFIG_SHARD;
 
 use super::batch::Batches;
 use super::connect::{Servers, Target};
@@ -62,7 +63,7 @@ impl Member {
         }
     }
 
-    /// Like [`Member::batches`], for commands that list or read collections as they are stored: a time series is a
+    /// Like [`Member::batches`], for commands that read documents or indexes as they are stored: a time series is a
     /// collection of buckets then, not of measurements. Before MongoDB 8.3 such a collection always had a name of its
     /// own; since then a command needs an option for it.
     pub async fn stored_batches(
@@ -126,7 +127,7 @@ impl Member {
             .and_then(|cursor| cursor.get_array("firstBatch"));
         let row = batch.ok().and_then(|rows| rows.first()).and_then(Bson::as_document);
         let shard = row.and_then(|row| row.get_str("shardName").ok());
-        Ok(shard.filter(|shard| *shard != "config").map(str::to_owned))
+        Ok(shard.filter(|shard| *shard != CONFIG_SHARD).map(str::to_owned))
     }
 }
 

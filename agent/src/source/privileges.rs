@@ -55,7 +55,9 @@ async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result
 /// The fault for a missing privilege. What cannot be asked without it is left out of the text.
 pub async fn missing(what: &str, node: &Member) -> StreamFault {
     let status = node.command("admin", doc! { "connectionStatus": 1 }).await;
-    let is_shard = matches!(node.shard().await, Ok(Some(_)));
+    // Config servers can become a shard at any time.
+    let is_shard =
+        matches!(node.shard().await, Ok(Some(_))) || node.hello().await.is_ok_and(|hello| hello.config_server);
     let version = node.version().await.unwrap_or_default();
     fault(what, &status.unwrap_or_default(), &roles(is_shard, &version))
 }

@@ -7,6 +7,9 @@
 //! 3. The config servers get the routing tables, with the new hosts of the shards.
 //! 4. Each shard gets its identity and joins at once. Before that no router finds any data.
 //!
+//! Config servers that were a shard too become one again: they get its documents in step 2. From 8.0 on, all config servers
+//! have the identity of that shard from their start, so its row in `config.shards` makes it join.
+//!
 //! The new cluster has a cluster id of its own; shards keep their names. Sessions, transaction tables, balancer locks and
 //! whatever else servers record for themselves start empty. After an interruption every step can be repeated.
 //!
@@ -16,6 +19,7 @@
 
 mod cluster;
 mod freshness;
+mod settle;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -23,10 +27,11 @@ use std::sync::Arc;
 
 use bson::{Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
+use headwater_model::ids::CONFIG_SHARD;
 
 use crate::load::features::release;
 use crate::load::prepare::too_old;
-use crate::load::target::{code, error_code, majority};
+use crate::load::target::majority;
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
 use crate::naming::Chosen;
 use crate::routing::Owned;
@@ -43,7 +48,7 @@ const SHARDS_AT_ONCE: usize = 2;
 pub struct NewCluster {
     /// The future config servers.
     pub config: Target,
-    /// The future shards, by the names of the old ones.
+    /// The future shards, by the names of the old ones. A config shard is not among them.
     pub shards: BTreeMap<String, Target>,
 }
 
@@ -109,7 +114,13 @@ pub async fn rebuild(
         .remarks
         .extend(tables::write(&*old.config, &new.config, &members).await?);
     join(new, &members).await?;
-    loaded.remarks.extend(fill_placement_history(&new.config).await);
+    if members.shards.contains_key(CONFIG_SHARD) {
+        settle::refresh_config_shard(&new.config).await?;
+    }
+    if members.shards.len() > 1 && release(&members.config.version) >= Some((7, 0)) {
+        settle::record_several_shards(new).await?;
+    }
+    loaded.remarks.extend(settle::fill_placement_history(&new.config).await);
     whole.step(Step::Verifying);
     verify(new, &members).await?;
     whole.persist().await?;
@@ -127,6 +138,9 @@ fn joined(mut all: Loaded, one: Loaded) -> Loaded {
 }
 
 fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadFault> {
+    if shard == CONFIG_SHARD {
+        return Ok(&new.config);
+    }
     new.shards.get(shard).ok_or_else(|| LoadFault::Refused {
         what: format!("shard {shard}"),
         detail: "no target is named for it".to_owned(),
@@ -145,11 +159,15 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
     let fcv = crate::load::prepare::source_fcv(&*old.config).await?;
     let needed = fcv.as_deref().unwrap_or(&settings.source_version);
     let config = Member::of(&new.config).await?;
+    let mut shards: BTreeMap<String, Member> = BTreeMap::new();
+    if old.shards.iter().any(|(owned, _)| owned.shard() == CONFIG_SHARD) {
+        shards.insert(CONFIG_SHARD.to_owned(), config.clone());
+    }
+    let names = shards.keys().chain(new.shards.keys());
     refuse(
         &new.config,
-        freshness::check_target_config_servers(&config, new.shards.keys(), resumed),
+        freshness::check_target_config_servers(&config, names, resumed),
     )?;
-    let mut shards: BTreeMap<String, Member> = BTreeMap::new();
     for (name, target) in &new.shards {
         let member = Member::of(target).await?;
         refuse(target, freshness::check_target_shard(&member, name, resumed))?;
@@ -206,30 +224,15 @@ fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadFault> {
 async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
     for (name, target) in &new.shards {
         let identity = identity(name, members);
-        let update = doc! { "q": { "_id": "shardIdentity" }, "u": identity, "upsert": true };
-        let command = doc! { "update": "system.version", "updates": [update], "writeConcern": majority() };
+        // The role `restore` may insert here, but not update. An identity that exists is that of an earlier attempt.
+        let command = doc! { "insert": "system.version", "documents": [identity], "writeConcern": majority() };
         let reply = target.run("admin", &command).await?;
-        if let Err(detail) = crate::load::documents::duplicates(&reply, false) {
+        if let Err(detail) = crate::load::documents::duplicates(&reply, true) {
             let what = format!("the identity of shard {name}");
             return Err(LoadFault::Refused { what, detail });
         }
     }
     Ok(())
-}
-
-/// Makes the config servers fill `config.placementHistory` from the routing tables. From 7.0 on, change streams read
-/// there which shards they need. The table of the old cluster has its times and shards, so it is not restored. Returns
-/// a remark if the user must do it.
-async fn fill_placement_history(config: &Target) -> Option<String> {
-    let command = doc! { "_configsvrResetPlacementHistory": 1, "writeConcern": majority() };
-    let refusal = config.try_run("admin", &command).await.err()?;
-    // Servers before 7.0 have no such table. 8.3 refuses the command to everyone.
-    let is_unneeded = |code| [code::COMMAND_NOT_FOUND, code::COMMAND_NOT_SUPPORTED].contains(&code);
-    (!error_code(&refusal).is_some_and(is_unneeded)).then(|| {
-        "change streams of the new cluster ask every shard, because config.placementHistory is empty: run on a mongos \
-         db.adminCommand({ resetPlacementHistory: 1 })"
-            .to_owned()
-    })
 }
 
 fn identity(shard: &str, members: &Members) -> Document {
