@@ -158,9 +158,12 @@ pub struct ReplicaSetStatus {
     /// The part that it has in a sharded cluster, for people; `null` for a single replica set.
     #[serde(default)]
     pub role: Option<String>,
-    /// How far the source's version of MongoDB is supported, for people; `null` if it was tested with this release.
+    /// The source's version of MongoDB; `null` until an agent has reported it.
     #[serde(default)]
-    pub untested_version: Option<String>,
+    pub server_version: Option<String>,
+    /// How far this release supports that version: `tested`, `known from its source` or `unknown`.
+    #[serde(default)]
+    pub version_support: Option<String>,
     /// The node of the cluster that does the work for this replica set.
     #[serde(default)]
     pub node: Option<u64>,

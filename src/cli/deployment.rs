@@ -276,7 +276,7 @@ fn added(view: &DeploymentView) -> String {
             format!("{name} is added ({uri}); it is protected once an agent has reached it.\nnext: headwater status")
         }
     };
-    text + &remarks(view) + &status::untested_versions(&view.replica_sets)
+    text + &remarks(view) + &status::versions(&view.replica_sets)
 }
 
 fn updated(changed: &SourceChanged) -> String {

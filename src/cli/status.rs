@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use headwater_model::DeploymentName;
+use headwater_model::server_version::Support;
 use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::integrity::AlertView;
 
@@ -65,7 +66,7 @@ fn text(status: &StatusView) -> String {
     let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
     let mut out = table(&HEADER, rows, none);
     out.push_str(&roles(&status.replica_sets));
-    out.push_str(&untested_versions(&status.replica_sets));
+    out.push_str(&versions(&status.replica_sets));
     out.push_str(&storage(&status.replica_sets));
     for problem in unalerted_problems(status) {
         out.push_str(&format!("\nalert: {problem}"));
@@ -94,7 +95,7 @@ const HEADER: [&str; 6] = [
 pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
     let mut out = table(&HEADER, sets.iter().map(row).collect(), none);
     out.push_str(&roles(sets));
-    out.push_str(&untested_versions(sets));
+    out.push_str(&versions(sets));
     out.push_str(&storage(sets));
     for set in sets {
         if let Some(agent) = &set.agent {
@@ -142,17 +143,19 @@ fn roles(sets: &[ReplicaSetStatus]) -> String {
     known.map(|(name, role)| format!("\n{name}: {role}")).collect()
 }
 
-/// A line for each deployment that has a version of MongoDB which was not tested with this release. The members of a
+/// A line for each deployment with its version of MongoDB, and how far this release supports it. The members of a
 /// sharded cluster have the same version, except during an upgrade.
-pub fn untested_versions(sets: &[ReplicaSetStatus]) -> String {
-    let known = sets
-        .iter()
-        .filter_map(|set| Some((set.name.deployment(), set.untested_version.as_ref()?)));
-    let known: BTreeSet<_> = known.collect();
-    known
-        .into_iter()
-        .map(|(name, remark)| format!("\nnote: {name}: {remark}"))
-        .collect()
+pub fn versions(sets: &[ReplicaSetStatus]) -> String {
+    let lines = sets.iter().filter_map(|set| {
+        let name = set.name.deployment();
+        let (version, mark) = (set.server_version.as_ref()?, set.version_support.as_ref()?);
+        let advice = match mark == Support::Tested.text() {
+            true => String::new(),
+            false => format!("; `headwater verify source {name} --full` compares the backup with it"),
+        };
+        Some(format!("\nversion: {name}: MongoDB {version}, {mark}{advice}"))
+    });
+    lines.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn row(set: &ReplicaSetStatus) -> Vec<String> {
@@ -202,7 +205,8 @@ pub mod samples {
         ReplicaSetStatus {
             name: "shop/rs0".parse().unwrap(),
             role: None,
-            untested_version: None,
+            server_version: None,
+            version_support: None,
             node: Some(1),
             incarnation: headwater_model::Incarnation(1),
             phase: Phase::Complete,
@@ -247,14 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_was_not_tested_is_shown_once_for_a_deployment() {
+    fn a_version_is_shown_once_for_a_deployment() {
         let shard = |name: &str| ReplicaSetStatus {
             name: name.parse().unwrap(),
-            untested_version: Some("MongoDB 8.3 was not tested".to_owned()),
+            server_version: Some("8.0.23".to_owned()),
+            version_support: Some("tested".to_owned()),
             ..samples::set()
         };
         let sets = [shard("shop/sh0"), shard("shop/sh1"), samples::set()];
-        assert_eq!(untested_versions(&sets), "\nnote: shop: MongoDB 8.3 was not tested");
+        assert_eq!(versions(&sets), "\nversion: shop: MongoDB 8.0.23, tested");
     }
 
     fn alert(text: &str, acknowledged: Option<&str>) -> AlertView {

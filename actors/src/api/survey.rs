@@ -268,10 +268,13 @@ impl Backup {
     ) -> ReplicaSetStatus {
         let ranges = restorable(state, id, record, record.incarnation, oplog_range);
         let views = self.snapshot_views(id.deployment()).into_iter().rev();
+        let role = sharding::role(state, id, &AgentReport::default());
+        let support = server_version::support(&record.source_version, role.is_some());
         ReplicaSetStatus {
             name: id.clone(),
-            role: sharding::role(state, id, &AgentReport::default()),
-            untested_version: server_version::remark(&record.source_version),
+            role,
+            server_version: support.map(|_| record.source_version.clone()),
+            version_support: support.map(|support| support.text().to_owned()),
             node: Some(record.node.0),
             incarnation: record.incarnation,
             phase: record.phase,

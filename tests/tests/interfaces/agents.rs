@@ -68,17 +68,13 @@ pub async fn an_agent_is_answered(live: &Live) -> Result<()> {
     );
 
     // A source can be upgraded in place. An agent that opens the stream again reports the new version.
-    ensure!(set["untested_version"].is_null(), "{set}");
+    ensure!(set["version_support"] == "tested", "{set}");
     let mut upgraded = open;
-    upgraded["server_version"] = json!("8.3.7");
+    upgraded["server_version"] = json!("9.1.0");
     let reopened = gives("gone/rs9/open", upgraded, "OpenReply").await?;
     ensure!(reopened["incarnation"] == *incarnation, "{reopened}");
     let shown = live.headwater.json(&["deployment", "show", "gone"]).await?;
-    let remark = shown["replica_sets"][0]["untested_version"].as_str();
-    ensure!(
-        remark.is_some_and(|text| text.starts_with("MongoDB 8.3 was not tested")),
-        "{shown}"
-    );
+    ensure!(shown["replica_sets"][0]["version_support"] == "unknown", "{shown}");
 
     // The sync was never begun, so it cannot end. Data that are no frame are refused as such, and not as an unknown request.
     let end = json!({ "incarnation": incarnation, "stop": position(1_700_000_300), "dropped": [] });
