@@ -31,6 +31,7 @@ pub mod headwater;
 pub mod http_front;
 pub mod log_watch;
 pub mod mongod;
+pub mod mongos;
 pub mod notified;
 pub mod process;
 pub mod proxy;

@@ -1,0 +1,193 @@
+//! Sharded clusters of genuine servers from 7.0 on, used and backed up through a genuine mongos.
+
+use anyhow::{Context, Result, ensure};
+use bson::{Document, doc};
+use headwater_tests::mongos::Mongos;
+use headwater_tests::{Cluster, Headwater, TestEnvironment, until};
+use mongodb::Client;
+use serde_json::{Value, json};
+
+use crate::steps::{as_user, create_series, is_long_run, measure, require_login, restore, run, shown, single};
+
+const NAMES: [&str; 5] = [
+    "other.plain",
+    "shop.accounts",
+    "shop.plain",
+    "shop.moved",
+    "shop.series",
+];
+
+async fn insert(client: &Client, db: &str, collection: &str, ids: std::ops::Range<i32>) -> Result<()> {
+    let documents: Vec<Document> = ids.map(|id| doc! { "_id": id }).collect();
+    run(client, db, doc! { "insert": collection, "documents": documents })
+        .await
+        .map(drop)
+}
+
+/// Creates the database `shop` on the shard `primary`, with parts on `sh0`. The chunk that moves leaves orphans behind.
+async fn fill(client: &Client, primary: &str) -> Result<()> {
+    run(
+        client,
+        "admin",
+        doc! { "enableSharding": "shop", "primaryShard": primary },
+    )
+    .await?;
+    for collection in ["accounts", "plain", "moved"] {
+        insert(client, "shop", collection, 0..40).await?;
+    }
+    create_series(client, "series").await?;
+    for command in [
+        doc! { "shardCollection": "shop.accounts", "key": { "_id": 1 } },
+        doc! { "split": "shop.accounts", "middle": { "_id": 20 } },
+        doc! { "moveChunk": "shop.accounts", "find": { "_id": 20 }, "to": "sh0" },
+        doc! { "createUser": "ann", "pwd": "x", "roles": [] },
+    ] {
+        run(client, "admin", command).await?;
+    }
+    run(
+        client,
+        "shop",
+        doc! { "delete": "accounts", "deletes": [{ "q": { "_id": 30 }, "limit": 1 }] },
+    )
+    .await
+    .map(drop)
+}
+
+/// Takes a snapshot of the cluster, as soon as every member is complete and no scheduled one is in progress.
+async fn snapshot(headwater: &Headwater) -> Result<String> {
+    let taken = until("a snapshot of the cluster", || async {
+        let taken = headwater
+            .run(["snapshot", "take", "default", "--wait", "--output", "json"])
+            .await?;
+        Ok((taken.code == 0).then_some(taken.stdout))
+    })
+    .await;
+    let taken: Value = serde_json::from_str(&taken.context(headwater.run(["status"]).await?.stdout)?)?;
+    Ok(format!("snapshot:{}", taken["id"].as_str().context("an id")?))
+}
+
+/// The cluster has two shards: `sh0`, and either `sh1` or its config servers, which become a shard during the backup.
+async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<()> {
+    if !is_long_run() {
+        return Ok(());
+    }
+    let (shards, second) = if has_config_shard { (1, "config") } else { (2, "sh1") };
+    let env = TestEnvironment::new().await?;
+    let cluster = Cluster::apart(&env, version, shards).await?;
+    let mongos = Mongos::start(&env, cluster.config()).await?;
+    let client = mongos.client();
+    for shard in cluster.shards() {
+        run(
+            client,
+            "admin",
+            doc! { "addShard": format!("{}/{}", shard.name(), shard.member(0).address()) },
+        )
+        .await?;
+    }
+    run(client, "admin", doc! { "balancerStop": 1 }).await?;
+    insert(client, "other", "plain", 0..10).await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_quickstart(mongos.uri(), "default").await?;
+    let before = snapshot(&headwater).await?;
+    if has_config_shard {
+        run(client, "admin", doc! { "transitionFromDedicatedConfigServer": 1 }).await?;
+    }
+    fill(client, second).await?;
+    if has_config_shard {
+        // A move of a collection lasts five minutes by default.
+        let hurry = doc! { "setParameter": 1, "reshardingMinimumOperationDurationMillis": 0 };
+        run(cluster.config().client(), "admin", hurry).await?;
+        run(
+            client,
+            "admin",
+            doc! { "moveCollection": "shop.moved", "toShard": "sh0" },
+        )
+        .await?;
+    }
+    let wanted = shown(client, &NAMES).await?;
+    let at = snapshot(&headwater).await?;
+    let status = headwater.json(&["status"]).await?;
+    ensure!(status["alerts"] == json!([]), "{status:#}");
+    assert_eq!(status["replica_sets"].as_array().map(Vec::len), Some(1 + shards));
+    headwater.json(&["deployment", "stop", "default"]).await?;
+    drop((mongos, cluster));
+
+    let merged = env.replica_set(single(version)).await?;
+    for (at, collections) in [(&before, 1), (&at, NAMES.len())] {
+        restore(&headwater, at, &merged.uri(), &[]).await?;
+        assert_eq!(
+            shown(merged.client(), &NAMES[..collections]).await?,
+            wanted[..collections]
+        );
+    }
+    drop(merged);
+
+    let mut new = Cluster::apart(&env, version, shards).await?;
+    let roles = [
+        "restore",
+        "readWriteAnyDatabase",
+        "clusterAdmin",
+        "directShardOperations",
+    ];
+    let roles = if version.starts_with("7.") { &roles[..3] } else { &roles };
+    let mut targets = vec![format!(
+        "--to-cluster=cfg={}",
+        require_login(&env, new.config_mut(), roles).await?
+    )];
+    for number in 0..shards {
+        let uri = require_login(&env, new.shard_mut(number), roles).await?;
+        targets.push(format!("--to-cluster=sh{number}={uri}"));
+    }
+    let mut arguments = vec!["restore", "default", "--at", &at, "--with-users", "--yes"];
+    arguments.extend(targets.iter().map(String::as_str));
+    let done = headwater.json(&arguments).await?;
+    let mongos = Mongos::start(&env, new.config()).await?;
+    let client = &Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
+    assert_eq!(shown(client, &NAMES).await?, wanted);
+    assert_eq!(
+        run(client, "admin", doc! { "usersInfo": "ann" })
+            .await?
+            .get_array("users")?
+            .len(),
+        1
+    );
+    let check = run(client, "admin", doc! { "checkMetadataConsistency": 1 }).await?;
+    assert_eq!(headwater_tests::wire::first_batch(&check)?, []);
+    // Only the servers themselves may fill this table directly, so the restore says how to do it.
+    ensure!(done.to_string().contains("resetPlacementHistory"), "{done}");
+
+    // The new cluster takes writes and moves chunks, and its members find each other after a restart.
+    insert(client, "shop", "accounts", 40..50).await?;
+    measure(client, "series", 30..40).await?;
+    let wanted = shown(client, &NAMES).await?;
+    for (id, to) in [(20, second), (0, "sh0")] {
+        run(
+            client,
+            "admin",
+            doc! { "moveChunk": "shop.accounts", "find": { "_id": id }, "to": to },
+        )
+        .await?;
+    }
+    new.restart().await?;
+    let found = until("the cluster to answer", || async {
+        Ok(shown(client, &NAMES).await.ok())
+    })
+    .await?;
+    assert_eq!(found, wanted);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_7_0_comes_back() -> Result<()> {
+    a_cluster_comes_back("7.0.34", false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_8_0_comes_back_with_its_config_shard() -> Result<()> {
+    a_cluster_comes_back("8.0.23", true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_8_3_comes_back_with_its_config_shard() -> Result<()> {
+    a_cluster_comes_back("8.3.7", true).await
+}

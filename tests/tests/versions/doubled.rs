@@ -1,0 +1,239 @@
+//! Agent and loader with doubles of 7.0, 8.0 and 9.0.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use bson::{Document, doc};
+use headwater_tests::verification::{compare, position, set_of, until_complete};
+use headwater_tests::wire::first_batch;
+use headwater_tests::{TestEnvironment, until};
+use parking_lot::Mutex;
+
+use crate::double::{Double, batch, refusal, results, text};
+use crate::steps::{
+    create_series, equals_source, is_long_run, measure, protected, restore, run, shown, single, stored, try_restore,
+    until_status_has,
+};
+
+/// Creates a collection with a validator of this level, and with indexes that compare bytes although it has a collation.
+async fn create_names(double: &Double, level: &str) -> Result<()> {
+    for command in [
+        doc! {
+            "create": "names", "collation": { "locale": "en", "strength": 2 },
+            "validator": { "a": { "$type": "string" } }, "validationLevel": level,
+        },
+        doc! { "createIndexes": "names", "indexes": [
+            { "key": { "a": 1 }, "name": "a_1", "unique": true, "collation": { "locale": "simple" } },
+            { "key": { "b": 1 }, "name": "b_1", "v": 1 },
+        ] },
+        doc! { "insert": "names", "documents": [{ "_id": 1, "a": "x" }, { "_id": 2, "a": "X" }] },
+    ] {
+        run(&double.client, "shop", command).await?;
+    }
+    Ok(())
+}
+
+async fn options(double: &Double, name: &str) -> Result<Document> {
+    let items = first_batch(&run(&double.client, "shop", doc! { "listCollections": 1 }).await?)?;
+    let item = items.iter().find(|item| text(item, "name") == name);
+    Ok(item
+        .with_context(|| format!("{name} is not in {items:?}"))?
+        .get_document("options")?
+        .clone())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_9_0_goes_into_9_0_and_on_request_into_8_0() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, target) = tokio::try_join!(Double::start(&env, (9, 0)), Double::start(&env, (8, 0)))?;
+    create_names(&source, "constraint").await?;
+    create_series(&source.client, "scanned").await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    let added = headwater
+        .run(["deployment", "add", "default", "--uri", &source.uri])
+        .await?;
+    let mark = "MongoDB 9.0.0, known from its source";
+    // On a busy machine the command ends before the agent has reached the source.
+    ensure!(
+        added.stdout.contains(mark) || added.stdout.contains("once an agent"),
+        "{added:?}"
+    );
+    until_status_has(&headwater, mark).await?;
+    until_complete(&headwater).await?;
+    measure(&source.client, "scanned", 30..60).await?;
+    create_series(&source.client, "logged").await?;
+    let at = stored(&headwater, &source.behind).await?;
+    equals_source(&headwater).await?;
+
+    let older = "--allow-older-target";
+    for (flags, cure) in [(&[][..], older), (&[older], "--ns-exclude 'shop.logged'")] {
+        let refused = try_restore(&headwater, &at, &target.uri, flags).await?;
+        ensure!(refused.code != 0 && refused.stderr.contains(cure), "{refused:?}");
+    }
+    restore(&headwater, &at, &target.uri, &[older, "--ns-include", "shop.names"]).await?;
+    let (wanted, found) = (source.behind.client(), target.behind.client());
+    assert_eq!(
+        shown(found, &["shop.names"]).await?,
+        shown(wanted, &["shop.names"]).await?
+    );
+    assert_eq!(text(&options(&target, "names").await?, "validationLevel"), "strict");
+
+    target.set_release((9, 0));
+    restore(&headwater, &at, &target.uri, &[]).await?;
+    for name in ["names", "scanned", "logged"] {
+        assert_eq!(options(&target, name).await?, options(&source, name).await?);
+    }
+    compare(wanted, found, "9.0").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, target) = tokio::try_join!(Double::start(&env, (7, 0)), Double::start(&env, (7, 0)))?;
+    create_names(&source, "strict").await?;
+    create_series(&source.client, "series").await?;
+    let headwater = protected(&env, &source.uri).await?;
+    let at = stored(&headwater, &source.behind).await?;
+    // The target is overloaded at the first count. Then its statistics are wrong, as after a crash, so the loader scans.
+    let mut is_overloaded = true;
+    target.on_reply(move |command, reply| {
+        if command.contains_key("count") {
+            *reply = match std::mem::take(&mut is_overloaded) {
+                true => refusal(462, "the rate of requests is too high"),
+                false => doc! { "ok": 1.0, "n": 0 },
+            };
+        }
+    });
+    for release in [(7, 0), (8, 0), (9, 0)] {
+        target.set_release(release);
+        run(&target.client, "shop", doc! { "dropDatabase": 1 }).await?;
+        restore(&headwater, &at, &target.uri, &[]).await?;
+        compare(source.behind.client(), target.behind.client(), &format!("{release:?}")).await?;
+    }
+    let series = options(&target, "series").await?;
+    ensure!(
+        !series.get_document("timeseries")?.get_bool("fixedBucketing")?,
+        "{series}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_of_8_0_that_refuses_direct_reads_is_reported_with_the_missing_role() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = Double::start(&env, (8, 0)).await?;
+    create_names(&source, "strict").await?;
+    source.on_reply(|command, reply| {
+        let filter = command.get_document("filter");
+        if text(command, "$db") == "shop" {
+            *reply = refusal(13, "You are connecting to a sharded cluster improperly");
+        } else if filter.is_ok_and(|filter| text(filter, "_id") == "shardIdentity")
+            && let Some(rows) = batch(reply)
+        {
+            rows.push(doc! { "_id": "shardIdentity", "shardName": "sh0" }.into());
+        }
+    });
+    let mut headwater = env.headwater()?;
+    headwater.start_quickstart(&source.uri, "default").await?;
+    until_status_has(&headwater, r#"role: "directShardOperations""#).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_stored() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = Double::start(&env, (8, 0)).await?;
+    create_names(&source, "strict").await?;
+    let headwater = protected(&env, &source.uri).await?;
+    until_status_has(&headwater, "MongoDB 8.0.0, tested").await?;
+
+    let listing = doc! { "listCollections": 1, "filter": { "name": "system.version" } };
+    let listed = first_batch(&run(&source.client, "admin", listing).await?)?;
+    let id = "featureCompatibilityVersion";
+    let upgrade = doc! {
+        "op": "u", "ns": "admin.system.version", "ui": listed[0].get_document("info")?.get("uuid").cloned(),
+        "o": { "_id": id, "version": "9.1" }, "o2": { "_id": id },
+    };
+    source.on_reply(move |_, reply| {
+        for entry in results(reply) {
+            match entry.get_document("o").map_or("", |body| text(body, "mark")) {
+                "upgrade" => entry.extend(upgrade.clone()),
+                "new" => entry.extend(doc! { "op": "c", "ns": "shop.$cmd", "o": { "somethingNew": "names" } }),
+                _ => {}
+            }
+        }
+    });
+    source.set_release((9, 1));
+    source.behind.mark("upgrade").await?;
+    until_status_has(&headwater, "MongoDB 9.1.0, unknown").await?;
+    // An agent that still took the server for 8.0 would read measurements, and find them different from the buckets.
+    create_series(&source.client, "series").await?;
+    stored(&headwater, &source.behind).await?;
+    equals_source(&headwater).await?;
+
+    source.behind.mark("new").await?;
+    let is_named = |status: &serde_json::Value| {
+        set_of(status)?["problem"]
+            .as_str()?
+            .contains("somethingNew")
+            .then_some(())
+    };
+    headwater.until("the entry to be named", &["status"], is_named).await?;
+    if is_long_run() {
+        // The alert comes after a minute, although the head is retried in between.
+        until_status_has(&headwater, "somethingNew").await?;
+    }
+    let later = source.behind.mark("later").await?;
+    let later = (u64::from(later.seconds()), u64::from(later.ordinal()));
+    let is_stored = |status: &serde_json::Value| (position(&set_of(status)?["tip"])? >= later).then_some(());
+    headwater
+        .until("a later entry to be stored", &["status"], is_stored)
+        .await
+}
+
+/// The first server refuses `$_startAt`, as a member does that is not upgraded yet. The second one is a genuine 8.0.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_continues_after_a_deleted_document_if_its_server_can() -> Result<()> {
+    let servers = [("6.0.27", 2), ("8.0.23", 1)];
+    for (version, starts) in &servers[..1 + usize::from(is_long_run())] {
+        let env = TestEnvironment::new().await?;
+        let source = Double::before(env.replica_set(single(version)).await?, (8, 0)).await?;
+        // A collection with a collation is read in natural order. One batch holds only one of these documents.
+        run(
+            &source.client,
+            "shop",
+            doc! { "create": "large", "collation": { "locale": "en" } },
+        )
+        .await?;
+        let large = source.behind.client().database("shop").collection::<Document>("large");
+        large
+            .insert_many((0..2).map(|id| doc! { "_id": id, "text": "y".repeat(9 << 20) }))
+            .await?;
+        // How often the scan began, and whether the first document is deleted. Until then it gets no second batch.
+        let state = Arc::new(Mutex::new((0, false)));
+        let shared = state.clone();
+        source.on_reply(move |command, reply| {
+            let (begun, is_deleted) = &mut *shared.lock();
+            let has = |name| text(command, "$db") == "shop" && command.contains_key(name);
+            if has("$_startAt") || has("$_resumeAfter") || has("getMore") {
+                if !*is_deleted || has("getMore") {
+                    *reply = refusal(462, "the rate of requests is too high");
+                }
+            } else if has("$_requestResumeToken") {
+                *begun += 1;
+            }
+        });
+        let mut headwater = env.headwater()?;
+        headwater.start_quickstart(&source.uri, "default").await?;
+        until("the scan to begin", || async { Ok((state.lock().0 > 0).then_some(())) }).await?;
+        large.delete_one(doc! { "_id": 0 }).await?;
+        source.behind.mark("deleted").await?;
+        state.lock().1 = true;
+        until_complete(&headwater).await?;
+        assert_eq!(state.lock().0, *starts, "{version}");
+        source.on_reply(|_, _| {});
+        equals_source(&headwater).await?;
+    }
+    Ok(())
+}
