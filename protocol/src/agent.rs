@@ -427,6 +427,23 @@ pub enum StreamFault {
     },
 }
 
+impl std::fmt::Display for StreamFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            StreamFault::OplogLost { detail } => {
+                write!(
+                    f,
+                    "the source's oplog does not continue where the backup ended: {detail}"
+                )
+            }
+            StreamFault::Unreachable { detail } => write!(f, "source not reachable: {detail}"),
+            StreamFault::Refused { detail, cure } => {
+                write!(f, "source refuses: {}; {cure}", detail.trim_end_matches('.'))
+            }
+        }
+    }
+}
+
 /// What the agent must do besides streaming.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PollReply {
@@ -469,6 +486,9 @@ pub struct Refusal {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(skip))]
     pub tail: Option<TailOrder>,
+    /// For `unavailable`: the daemon is reading much oplog for this request and goes on with that, so repeat it at once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub still_planning: bool,
 }
 
 /// The kinds of errors, with the HTTP status of each.
@@ -524,6 +544,7 @@ impl Refusal {
             kind,
             message: message.into(),
             tail: None,
+            still_planning: false,
         }
     }
 
