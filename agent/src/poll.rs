@@ -205,7 +205,16 @@ async fn ship_all_but_last(
 ) -> Result<Option<ClosedSlice>, Stop> {
     let malformed = |why| Stop::End(StreamError::Reopen(format!("a fetch request is malformed: {why}")));
     let command = find(request).map_err(malformed)?;
-    let mut batches = node.stored_batches(db, command, &ctx.server_version).await?;
+    let mut batches = match node.stored_batches(db, command, &ctx.server_version).await {
+        Err(error) if error.is_unauthorized() => {
+            let listing = listing::list_databases(node, vec![db.to_owned()], &ctx.server_version).await?;
+            return match listing.collections.get(&request.collection) {
+                Some(found) if found.namespace.is_private_to_servers() => Ok(Some(ClosedSlice::default())),
+                _ => Err(error.into()),
+            };
+        }
+        opened => opened?,
+    };
     let mut slicer = Slicer::new(ctx.settings.slice_bytes, limits::SYNC_SLICE_MAX_BYTES);
     while let Some(batch) = batches.next().await? {
         for document in batch.documents()? {

@@ -34,6 +34,12 @@ impl Namespace {
         name != "local" && !name.starts_with("__mdb_internal_")
     }
 
+    /// Whether no built-in role for users may read it. These collections hold operations in progress, such as the DDL
+    /// coordinators of a shard, and are never restored. A backup may know their documents from the oplog only.
+    pub fn is_private_to_servers(&self) -> bool {
+        self.db == "config" && self.coll.starts_with("system.")
+    }
+
     /// Whether a backup keeps the documents of this namespace, by the table in `docs/OPLOG.md`, "Namespaces".
     ///
     /// Only for the result of applied oplog entries, never for an entry: a rename can turn a temporary collection into

@@ -3,7 +3,6 @@
 use std::process::Stdio;
 
 use anyhow::{Result, ensure};
-use mongodb::Client;
 use xtask::mongod as mongods;
 
 use crate::environment::TestEnvironment;
@@ -15,7 +14,6 @@ use crate::replica_set::ReplicaSet;
 #[derive(Debug)]
 pub struct Mongos {
     uri: String,
-    client: Client,
     _process: Process,
 }
 
@@ -47,21 +45,11 @@ impl Mongos {
         })
         .await?;
         let uri = format!("mongodb://127.0.0.1:{port}/?serverSelectionTimeoutMS=60000");
-        let client = Client::with_uri_str(&uri).await?;
-        Ok(Mongos {
-            uri,
-            client,
-            _process: process,
-        })
+        Ok(Mongos { uri, _process: process })
     }
 
     /// Its connection string.
     pub fn uri(&self) -> &str {
         &self.uri
-    }
-
-    /// A client of the cluster.
-    pub fn client(&self) -> &Client {
-        &self.client
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bson::raw::cstr;
 use bson::{Document, RawDocument, RawDocumentBuf, rawdoc};
 use headwater_host::Backoff;
-use headwater_model::limits;
+use headwater_model::{Namespace, limits};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -114,6 +114,10 @@ async fn recover(
             }
         }
         ErrorAction::StartOver => reader.start_over(),
+        ErrorAction::Refused if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) => {
+            reader.finish().await;
+            return Ok(Some(Outcome::Complete));
+        }
         ErrorAction::Refused => {
             let what = format!("read collection {}", reader.job.name);
             return Err(StreamError::Fault(privileges::missing(&what, node).await));

@@ -66,6 +66,21 @@ async fn snapshot(headwater: &Headwater) -> Result<String> {
     Ok(format!("snapshot:{}", taken["id"].as_str().context("an id")?))
 }
 
+/// Gives every member access control and a user with these roles. Returns the flags that name the members as targets.
+async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&str]) -> Result<Vec<String>> {
+    let mut roles = roles.to_vec();
+    if !cluster.config().version().starts_with("7.") {
+        roles.push("directShardOperations");
+    }
+    let uri = require_login(env, cluster.config_mut(), &roles).await?;
+    let mut targets = vec![format!("--to-cluster=cfg={uri}")];
+    for number in 0..cluster.shards().count() {
+        let uri = require_login(env, cluster.shard_mut(number), &roles).await?;
+        targets.push(format!("--to-cluster=sh{number}={uri}"));
+    }
+    Ok(targets)
+}
+
 /// The cluster has two shards: `sh0`, and either `sh1` or its config servers, which become a shard during the backup.
 async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<()> {
     if !is_long_run() {
@@ -73,9 +88,10 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     }
     let (shards, second) = if has_config_shard { (1, "config") } else { (2, "sh1") };
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::apart(&env, version, shards).await?;
+    let mut cluster = Cluster::apart(&env, version, shards).await?;
+    require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
     let mongos = Mongos::start(&env, cluster.config()).await?;
-    let client = mongos.client();
+    let client = &Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
     for shard in cluster.shards() {
         run(
             client,
@@ -86,8 +102,17 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     }
     run(client, "admin", doc! { "balancerStop": 1 }).await?;
     insert(client, "other", "plain", 0..10).await?;
+    // From now on the shard has a collection of DDL coordinators, which the agent may not read.
+    run(
+        client,
+        "admin",
+        doc! { "shardCollection": "other.plain", "key": { "_id": 1 } },
+    )
+    .await?;
     let mut headwater = env.headwater()?;
-    headwater.start_quickstart(mongos.uri(), "default").await?;
+    headwater
+        .start_quickstart(&as_user(mongos.uri(), "headwater"), "default")
+        .await?;
     let before = snapshot(&headwater).await?;
     if has_config_shard {
         run(client, "admin", doc! { "transitionFromDedicatedConfigServer": 1 }).await?;
@@ -96,7 +121,8 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     if has_config_shard {
         // A move of a collection lasts five minutes by default.
         let hurry = doc! { "setParameter": 1, "reshardingMinimumOperationDurationMillis": 0 };
-        run(cluster.config().client(), "admin", hurry).await?;
+        let config = Client::with_uri_str(as_user(&cluster.uri(), "root")).await?;
+        run(&config, "admin", hurry).await?;
         run(
             client,
             "admin",
@@ -123,21 +149,7 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     drop(merged);
 
     let mut new = Cluster::apart(&env, version, shards).await?;
-    let roles = [
-        "restore",
-        "readWriteAnyDatabase",
-        "clusterAdmin",
-        "directShardOperations",
-    ];
-    let roles = if version.starts_with("7.") { &roles[..3] } else { &roles };
-    let mut targets = vec![format!(
-        "--to-cluster=cfg={}",
-        require_login(&env, new.config_mut(), roles).await?
-    )];
-    for number in 0..shards {
-        let uri = require_login(&env, new.shard_mut(number), roles).await?;
-        targets.push(format!("--to-cluster=sh{number}={uri}"));
-    }
+    let targets = require_logins(&env, &mut new, &["restore", "readWriteAnyDatabase", "clusterAdmin"]).await?;
     let mut arguments = vec!["restore", "default", "--at", &at, "--with-users", "--yes"];
     arguments.extend(targets.iter().map(String::as_str));
     let done = headwater.json(&arguments).await?;
