@@ -17,6 +17,29 @@ pub const BSON_MAX_BYTES: usize = 48 * MIB;
 /// The deepest nesting of BSON. The server stores up to 200 levels; an oplog entry wraps a document in a few more.
 pub const BSON_MAX_DEPTH: usize = 256;
 
+/// The largest filter, projection or sort, as text or as BSON. It holds a list of 100 000 ObjectIds as text.
+pub const FILTER_MAX_BYTES: usize = 4 * MIB;
+/// The deepest nesting of a filter, projection or sort, and the most parts of a path. MongoDB documents the same limit
+/// for documents. It bounds the recursion.
+pub const FILTER_MAX_DEPTH: usize = 100;
+/// The most conditions of a filter; a list of `$in` counts once. Each may be evaluated for every document.
+pub const FILTER_MAX_CONDITIONS: usize = 10_000;
+/// The most regular expressions of a filter. Each has its own machine code and stack.
+pub const FILTER_MAX_PATTERNS: usize = 100;
+/// The most numbers in a path. A number can be a position or a name, so each may double the work.
+pub const FIELD_PATH_MAX_POSITIONS: usize = 8;
+/// The longest regular expression, as in MongoDB 6.0.
+pub const PATTERN_MAX_BYTES: usize = 32_764;
+/// The most backtracking steps of a regular expression in one text. It is the default of PCRE, which MongoDB uses.
+pub const PATTERN_MAX_STEPS: usize = 10_000_000;
+/// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
+pub const PATTERN_STACK_MAX_BYTES: usize = MIB;
+/// The most fields of a sort, as in MongoDB.
+pub const SORT_MAX_FIELDS: usize = 32;
+/// The most array elements that are visited for the sort key of a document. The largest document has fewer, but
+/// positions in nested arrays make a sort visit elements repeatedly.
+pub const SORT_KEY_MAX_STEPS: usize = DOCUMENT_MAX_BYTES / 3;
+
 /// A sync slice is closed once it has this much BSON…
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
 /// …and never has more than this, unless a single document is larger.

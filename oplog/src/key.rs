@@ -24,6 +24,7 @@ use std::fmt;
 use bytes::Bytes;
 use headwater_model::limits;
 
+pub use self::decimal::Decimal;
 use crate::raw::{self, BsonFault, kind};
 
 /// The key of a document within its collection. Sorts like the server's `_id` index.
@@ -79,7 +80,7 @@ fn usual_length(kind: u8, value: &[u8]) -> usize {
 }
 
 /// The rank of a type in the sort order. All numeric types have the same, and so do string and symbol.
-const fn class(kind: u8) -> u8 {
+pub const fn class(kind: u8) -> u8 {
     match kind {
         kind::MIN_KEY => 10,
         kind::UNDEFINED => 15,

@@ -8,22 +8,26 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 17] = [
+const CRATES: [(&str, &[&str]); 18] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
     ("protocol", &["model"]),
+    ("query", &["model", "oplog"]),
     ("config", &["model"]),
     ("mongo", &["model"]),
     ("store", &["model", "host", "mongo", "protocol"]),
     ("head", &["model", "oplog", "protocol", "store"]),
-    ("restore", &["model", "head", "mongo", "oplog", "protocol", "store"]),
+    (
+        "restore",
+        &["model", "head", "mongo", "oplog", "protocol", "query", "store"],
+    ),
     ("cluster", &["model", "host"]),
     ("agent", &["model", "host", "mongo", "oplog", "protocol"]),
     (
         "actors",
         &[
-            "model", "cluster", "head", "host", "mongo", "oplog", "protocol", "restore", "store",
+            "model", "cluster", "head", "host", "mongo", "oplog", "protocol", "query", "restore", "store",
         ],
     ),
     ("service", &["model", "actors", "cluster", "host", "protocol"]),
@@ -36,10 +40,11 @@ const CRATES: [(&str, &[&str]); 17] = [
     (
         "headwater",
         &[
-            "actors", "agent", "cluster", "config", "host", "model", "mongo", "protocol", "restore", "service", "store",
+            "actors", "agent", "cluster", "config", "host", "model", "mongo", "protocol", "query", "restore",
+            "service", "store",
         ],
     ),
-    ("tests", &["host", "model", "oplog", "store", "xtask"]),
+    ("tests", &["host", "model", "oplog", "query", "store", "xtask"]),
     ("xtask", &[]),
 ];
 
@@ -112,7 +117,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
 ];
 
 /// Crates without a runtime and files.
-const WITHOUT_TOKIO: [&str; 4] = ["model", "oplog", "protocol", "config"];
+const WITHOUT_TOKIO: [&str; 5] = ["model", "oplog", "protocol", "query", "config"];
 
 const LONGEST_FILE: usize = 700;
 

@@ -1,0 +1,177 @@
+//! Collation keys by the Unicode Collation Algorithm, in the root order of ICU 57, which MongoDB uses.
+//!
+//! The tables cover the Latin, Greek and Cyrillic alphabets of Europe and the usual punctuation. Any other character is
+//! refused, because a guess at its weight would give wrong answers.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::{canonical_combining_class, decompose_canonical};
+
+/// The characters with a primary weight of their own, in ascending order.
+const BASES: &str = "\t\n\u{b}\u{c}\r _-‐‒–—,;:!¡?¿.·'‘’‚‹›\"“”„«»()[]{}§¶@*/\\&#%‰†‡•`´^°©®+±÷×<=>¬|¦~−¤¢$£¥€\
+    0123456789abcdefghiıjklmnŋopqrstuvwxyzþαβγδεζηθικλμνξοπρστυφχψωабвгдђеєжзѕиійјклљмнњопрстћуфхцчџшщъыьэюя";
+
+/// The accents in ascending order of their secondary weight.
+const ACCENTS: [char; 20] = [
+    '\u{301}', '\u{300}', '\u{306}', '\u{302}', '\u{30c}', '\u{30a}', '\u{308}', '\u{30b}', '\u{303}', '\u{307}',
+    '\u{338}', '\u{327}', '\u{328}', '\u{304}', '\u{335}', '\u{309}', '\u{31b}', '\u{323}', '\u{326}', LIGATURE,
+];
+/// Stands for the secondary weight that distinguishes `ß` from `ss`, which no character has by itself.
+const LIGATURE: char = '\u{ffff}';
+
+/// Characters that weigh like a sequence of others, with their tertiary weight.
+const EXPANSIONS: [(char, &str, u8); 11] = [
+    ('ø', "o\u{338}", PLAIN),
+    ('ł', "l\u{335}", PLAIN),
+    ('đ', "d\u{335}", PLAIN),
+    ('ħ', "h\u{335}", PLAIN),
+    ('ß', "s\u{ffff}s", VARIANT),
+    ('æ', "a\u{ffff}e", VARIANT),
+    ('œ', "o\u{ffff}e", VARIANT),
+    ('ð', "d\u{ffff}", VARIANT),
+    ('ґ', "г\u{ffff}", VARIANT),
+    ('…', "...", VARIANT),
+    ('\u{a0}', " ", VARIANT),
+];
+const PLAIN: u8 = 1;
+const VARIANT: u8 = 2;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    pub strength: i64,
+    pub case_level: bool,
+    pub upper_first: bool,
+    pub numeric: bool,
+    pub backwards: bool,
+}
+
+/// A collation element. An accent has the primary weight 0.
+#[derive(Clone, Copy)]
+struct Weights {
+    primary: u8,
+    secondary: u8,
+    tertiary: u8,
+    is_upper: bool,
+}
+
+/// The collation elements of every character that is not decomposed first.
+static TABLE: LazyLock<BTreeMap<char, Vec<Weights>>> = LazyLock::new(|| {
+    let plain = |primary, secondary| {
+        vec![Weights {
+            primary,
+            secondary,
+            tertiary: PLAIN,
+            is_upper: false,
+        }]
+    };
+    let mut table = BTreeMap::new();
+    table.extend(
+        BASES
+            .chars()
+            .zip(1..)
+            .map(|(base, primary)| (base, plain(primary, PLAIN))),
+    );
+    table.extend(
+        ACCENTS
+            .into_iter()
+            .zip(PLAIN + 1..)
+            .map(|(accent, secondary)| (accent, plain(0, secondary))),
+    );
+    for (character, parts, tertiary) in EXPANSIONS {
+        let parts = parts.chars().filter_map(|part| table.get(&part)).flatten();
+        table.insert(character, parts.map(|part| Weights { tertiary, ..*part }).collect());
+    }
+    table.remove(&LIGATURE);
+    for (lower, mut weights) in table.clone() {
+        weights.iter_mut().for_each(|each| each.is_upper = each.primary != 0);
+        // The capitals of `ß` and `ı` are in the table by then, as those of `s` and `i`.
+        table
+            .entry(lower.to_uppercase().next().unwrap_or(lower))
+            .or_insert(weights);
+    }
+    for ignored in ('\0'..='\u{1f}').chain(['\u{7f}', '\u{ad}', '\u{200b}', '\u{feff}']) {
+        table.entry(ignored).or_default();
+    }
+    table
+});
+
+/// The key of a text, or its first character that is not supported.
+pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
+    let mut key = Vec::with_capacity(text.len() * 3);
+    let mut elements: Vec<Weights> = Vec::with_capacity(text.len());
+    let is_number = |character: &char| options.numeric && character.is_ascii_digit();
+    for run in decomposed(text)?.chunk_by(|one, next| is_number(one) && is_number(next)) {
+        let character = if is_number(&run[0]) { '0' } else { run[0] };
+        let weights = TABLE.get(&character).ok_or(character)?;
+        elements.extend(weights);
+        key.extend(weights.iter().map(|each| each.primary).filter(|primary| *primary != 0));
+        if is_number(&character) {
+            let digits = run.iter().skip_while(|digit| **digit == '0').map(|digit| *digit as u8);
+            // ICU splits a number of 255 digits or more.
+            key.push(u8::try_from(digits.clone().count() + 1).map_err(|_| run[0])?);
+            key.extend(digits);
+        }
+    }
+    let case = |each: &Weights| u8::from(each.is_upper != options.upper_first);
+    if options.strength >= 2 {
+        key.push(0);
+        let start = key.len();
+        key.extend(elements.iter().map(|each| each.secondary));
+        if options.backwards {
+            key[start..].reverse();
+        }
+    }
+    if options.case_level {
+        key.push(0);
+        key.extend(
+            elements
+                .iter()
+                .filter(|each| each.primary != 0)
+                .map(|each| case(each) + 1),
+        );
+    }
+    if options.strength >= 3 {
+        key.push(0);
+        key.extend(elements.iter().map(|each| case(each) * VARIANT + each.tertiary));
+    }
+    if options.strength == 5 {
+        key.push(0);
+        key.extend(text.nfd().collect::<String>().bytes());
+    }
+    Ok(key)
+}
+
+/// Separates the accents from their letters.
+fn decomposed(text: &str) -> Result<Vec<char>, char> {
+    let mut parts = Vec::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_ascii() || TABLE.contains_key(&character) {
+            if !can_follow(&parts, character) {
+                return Err(character);
+            }
+            parts.push(character);
+            continue;
+        }
+        let mut is_supported = true;
+        decompose_canonical(character, |part| {
+            is_supported &= TABLE.contains_key(&part) && can_follow(&parts, part);
+            parts.push(part);
+        });
+        if !is_supported {
+            return Err(character);
+        }
+    }
+    Ok(parts)
+}
+
+/// Refuses the pairs that ICU weighs as one character, and accents that are not in their canonical order.
+fn can_follow(before: &[char], next: char) -> bool {
+    match (before.last(), next) {
+        _ if next.is_ascii() => true,
+        (Some('l' | 'L'), '·') | (Some('и' | 'И'), '\u{306}' | '\u{31b}'..='\u{338}') => false,
+        (Some(last), _) => !(1..canonical_combining_class(*last)).contains(&canonical_combining_class(next)),
+        (None, _) => true,
+    }
+}

@@ -1,0 +1,160 @@
+//! Filters: their parsed form and its evaluation.
+//!
+//! A [`Clause`] is about a document, a [`Condition`] about all values on a path, and a [`Predicate`] about one value.
+//! The difference shows with arrays: `{a: {$gt: 1, $lt: 3}}` matches `{a: [0, 4]}`, because each predicate finds a value
+//! of its own, and `{a: {$ne: 0}}` does not, because the negation is about all values.
+
+mod arguments;
+mod parse;
+mod pattern;
+mod predicate;
+mod ranges;
+
+use bson::RawDocument;
+use headwater_oplog::raw::{self, Element, kind};
+
+pub(crate) use self::parse::Parser;
+use self::predicate::Predicate;
+pub use self::ranges::KeyRange;
+use crate::Collation;
+use crate::error::Result;
+use crate::path::{self, Reached};
+use crate::value::{self, all, any};
+
+/// A filter in MongoDB's query language.
+#[derive(Clone, Debug)]
+pub struct Filter {
+    clause: Clause,
+    collation: Collation,
+}
+
+impl Filter {
+    /// Parses a filter. The empty document matches everything.
+    pub fn parse(filter: &RawDocument, collation: &Collation) -> Result<Filter> {
+        Ok(Filter {
+            clause: Parser::new(collation).clause(value::checked(filter)?)?,
+            collation: collation.clone(),
+        })
+    }
+
+    /// Whether a document matches.
+    pub fn matches(&self, document: &[u8]) -> Result<bool> {
+        self.clause.matches(document, &self.collation)
+    }
+
+    /// Sorted, disjoint ranges that contain the keys of all matching documents, and possibly others. There is one
+    /// unbounded range if the filter does not restrict `_id`, and none if no `_id` can match.
+    pub fn id_ranges(&self) -> Vec<KeyRange> {
+        ranges::of_clause(&self.clause, &self.collation)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Clause {
+    And(Vec<Clause>),
+    Or(Vec<Clause>),
+    Nor(Vec<Clause>),
+    Field(Vec<String>, Condition),
+}
+
+impl Clause {
+    fn matches(&self, document: &[u8], collation: &Collation) -> Result<bool> {
+        let matches = |clause: &Clause| clause.matches(document, collation);
+        match self {
+            Clause::And(clauses) => all(clauses, matches),
+            Clause::Or(clauses) => any(clauses, matches),
+            Clause::Nor(clauses) => Ok(!any(clauses, matches)?),
+            Clause::Field(path, condition) => {
+                let reached = path::follow(document, path)?;
+                condition.holds(&|predicate| Search { predicate, collation }.at(reached))
+            }
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Condition {
+    And(Vec<Condition>),
+    Not(Box<Condition>),
+    Is(Predicate),
+}
+
+impl Condition {
+    fn holds(&self, test: &impl Fn(&Predicate) -> Result<bool>) -> Result<bool> {
+        match self {
+            Condition::And(conditions) => all(conditions, |condition| condition.holds(test)),
+            Condition::Not(condition) => Ok(!condition.holds(test)?),
+            Condition::Is(predicate) => test(predicate),
+        }
+    }
+
+    fn negated(self) -> Condition {
+        Condition::Not(Box::new(self))
+    }
+}
+
+/// The argument of `$elemMatch`.
+#[derive(Clone, Debug)]
+pub(crate) enum ElementMatch {
+    /// Operators for the element itself.
+    Value(Condition),
+    /// A filter for the fields of the element.
+    Fields(Clause),
+}
+
+impl ElementMatch {
+    /// The first matching element, if the value is an array.
+    pub(crate) fn first<'a>(&self, value: Element<'a>, collation: &Collation) -> Result<Option<Element<'a>>> {
+        for element in value.array().into_iter().flat_map(raw::elements) {
+            let element = element?;
+            let matches = match (self, value::container(element)) {
+                (Self::Value(condition), _) => condition.holds(&|predicate| predicate.holds(element, collation))?,
+                (Self::Fields(clause), Some(fields)) => clause.matches(fields, collation)?,
+                (Self::Fields(_), None) => false,
+            };
+            if matches {
+                return Ok(Some(element));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Searches the values on a path for one that satisfies a predicate.
+struct Search<'a> {
+    predicate: &'a Predicate,
+    collation: &'a Collation,
+}
+
+impl Search<'_> {
+    fn at(&self, reached: Option<Reached<'_>>) -> Result<bool> {
+        let Some(Reached { value, rest }) = reached else {
+            return Ok(self.predicate.holds_for_missing());
+        };
+        if !rest.is_empty() {
+            return self.through(value.value, rest);
+        }
+        let holds = |value| self.predicate.holds(value, self.collation);
+        let has_elements = value.kind == kind::ARRAY && !self.predicate.is_about_arrays();
+        Ok((has_elements && any(raw::elements(value.value), |element| holds(element?))?) || holds(value)?)
+    }
+
+    /// Continues a path in an array. Its next part names a field of every document there, and also a position.
+    fn through(&self, array: &[u8], path: &[String]) -> Result<bool> {
+        any(raw::elements(array), |element| {
+            let element = element?;
+            if element.kind == kind::DOCUMENT && self.at(path::follow(element.value, path)?)? {
+                return Ok(true);
+            }
+            match path {
+                [position, rest @ ..] if position.as_bytes() == element.name => match element.kind {
+                    _ if rest.is_empty() => self.predicate.holds(element, self.collation),
+                    kind::DOCUMENT => self.at(path::follow(element.value, rest)?),
+                    kind::ARRAY => self.through(element.value, rest),
+                    _ => Ok(false),
+                },
+                _ => Ok(false),
+            }
+        })
+    }
+}

@@ -1,0 +1,29 @@
+//! MongoDB's filters, projections and sorts over raw BSON, as pure functions.
+//!
+//! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/FILTERS.md`
+//! lists both; `tests/tests/filters/` compares the answers with those of a mongod.
+//!
+//! ```
+//! use headwater_query::{Collation, Filter, parse_document};
+//!
+//! let filter = Filter::parse(&parse_document("{'items.price': {$gt: 5}}")?, &Collation::simple())?;
+//! let order = parse_document("{items: [{price: 3}, {price: 7.5}]}")?;
+//! assert!(filter.matches(order.as_bytes())?);
+//! # Ok::<(), headwater_query::QueryError>(())
+//! ```
+
+mod collation;
+mod error;
+mod filter;
+mod path;
+mod projection;
+mod shell;
+mod sort;
+mod value;
+
+pub use collation::Collation;
+pub use error::QueryError;
+pub use filter::{Filter, KeyRange};
+pub use projection::Projection;
+pub use shell::{parse_document, parse_value};
+pub use sort::{Sort, SortKey};

@@ -1,0 +1,162 @@
+//! Projections: their parsed form and its application.
+
+mod parse;
+
+use std::collections::BTreeMap;
+
+use bson::RawDocument;
+use headwater_model::limits;
+use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+
+use crate::error::Result;
+use crate::filter::ElementMatch;
+use crate::{Collation, value};
+
+/// A choice of fields, as in the `find` command.
+#[derive(Clone, Debug)]
+pub struct Projection {
+    rules: Rules,
+    /// Whether fields without a rule are left out.
+    is_inclusion: bool,
+    /// The fields with `$elemMatch`, in the order in which an inclusion writes them after all others.
+    appended: Vec<String>,
+    collation: Collation,
+}
+
+/// The rules for the fields of a document, by name.
+type Rules = BTreeMap<Vec<u8>, Rule>;
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Include,
+    Exclude,
+    /// A negative `skip` counts from the end.
+    Slice {
+        skip: i64,
+        limit: usize,
+    },
+    FirstMatch(ElementMatch),
+    Nested(Rules),
+}
+
+/// Where a value is in its document.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    depth: usize,
+    /// Whether the path leads through an array that is directly in another. `$slice` does not apply there.
+    in_nested_array: bool,
+}
+
+impl Projection {
+    /// Parses a projection. The empty document keeps all fields.
+    pub fn parse(projection: &RawDocument, collation: &Collation) -> Result<Projection> {
+        parse::projection(value::checked(projection)?, collation)
+    }
+
+    /// The projected document.
+    pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>> {
+        let mut out = Vec::new();
+        let writer = Writer::begin(&mut out);
+        self.write_fields(&mut out, document, &self.rules, Place::default())?;
+        for name in self.appended.iter().filter(|_| self.is_inclusion) {
+            if let (Some(field), Some(Rule::FirstMatch(wanted))) =
+                (raw::find(document, name)?, self.rules.get(name.as_bytes()))
+            {
+                self.write_first_match(&mut out, field, wanted)?;
+            }
+        }
+        writer.end(&mut out)?;
+        Ok(out)
+    }
+
+    fn write_fields(&self, out: &mut Vec<u8>, document: &[u8], rules: &Rules, place: Place) -> Result<()> {
+        for field in raw::elements(document) {
+            let field = field?;
+            match rules.get(field.name) {
+                Some(Rule::Slice { skip, limit }) if field.kind == kind::ARRAY && !place.in_nested_array => {
+                    let distance = skip.unsigned_abs() as usize;
+                    let start = if *skip < 0 {
+                        value::length(field.value)?.saturating_sub(distance)
+                    } else {
+                        distance
+                    };
+                    write_array(out, field.name, raw::elements(field.value).skip(start).take(*limit))?;
+                }
+                Some(Rule::Include | Rule::Slice { .. }) => raw::element(out, field),
+                Some(Rule::Exclude) => {}
+                Some(Rule::Nested(rules)) if value::container(field).is_some() => {
+                    raw::name(out, field.kind, field.name);
+                    self.write_container(out, field, rules, place)?;
+                }
+                _ if self.is_inclusion => {}
+                Some(Rule::FirstMatch(wanted)) => self.write_first_match(out, field, wanted)?,
+                Some(Rule::Nested(_)) | None => raw::element(out, field),
+            }
+        }
+        Ok(())
+    }
+
+    fn write_container(
+        &self,
+        out: &mut Vec<u8>,
+        container: Element<'_>,
+        rules: &Rules,
+        mut place: Place,
+    ) -> Result<()> {
+        place.depth += 1;
+        if place.depth >= limits::BSON_MAX_DEPTH {
+            return Err(BsonFault::TooDeep.into());
+        }
+        let writer = Writer::begin(out);
+        match container.kind {
+            kind::ARRAY => self.write_elements(out, container.value, rules, place)?,
+            _ => self.write_fields(out, container.value, rules, place)?,
+        }
+        Ok(writer.end(out)?)
+    }
+
+    fn write_elements(&self, out: &mut Vec<u8>, array: &[u8], rules: &Rules, place: Place) -> Result<()> {
+        let is_scalar = |element: Element<'_>| value::container(element).is_none();
+        let kept = raw::elements(array).filter(|element| !(self.is_inclusion && element.is_ok_and(is_scalar)));
+        for (index, element) in kept.enumerate() {
+            let element = element?;
+            raw::index(out, element.kind, index);
+            if is_scalar(element) {
+                out.extend_from_slice(element.value);
+            } else {
+                let in_nested_array = place.in_nested_array || element.kind == kind::ARRAY;
+                self.write_container(
+                    out,
+                    element,
+                    rules,
+                    Place {
+                        in_nested_array,
+                        ..place
+                    },
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_first_match(&self, out: &mut Vec<u8>, field: Element<'_>, wanted: &ElementMatch) -> Result<()> {
+        wanted
+            .first(field, &self.collation)?
+            .map_or(Ok(()), |first| write_array(out, field.name, [Ok(first)]))
+    }
+}
+
+fn write_array<'a>(
+    out: &mut Vec<u8>,
+    name: &[u8],
+    elements: impl IntoIterator<Item = std::result::Result<Element<'a>, BsonFault>>,
+) -> Result<()> {
+    raw::name(out, kind::ARRAY, name);
+    let writer = Writer::begin(out);
+    for (index, element) in elements.into_iter().enumerate() {
+        let element = element?;
+        raw::index(out, element.kind, index);
+        out.extend_from_slice(element.value);
+    }
+    Ok(writer.end(out)?)
+}

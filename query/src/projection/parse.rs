@@ -1,0 +1,161 @@
+//! Parses projections.
+
+use headwater_model::limits;
+use headwater_oplog::raw::{Element, kind};
+
+use super::{Projection, Rule, Rules};
+use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::path::{self, DBREF_FIELDS};
+use crate::value::{self, members};
+use crate::{Collation, filter};
+
+const CURE: &str = "use 1, 0, $slice or $elemMatch";
+
+pub fn projection(specification: &[u8], collation: &Collation) -> Result<Projection> {
+    let mut parser = Parser {
+        filters: filter::Parser::new(collation),
+        path: Vec::new(),
+        parts: 0,
+        is_inclusion: None,
+        has_slice: false,
+        appended: Vec::new(),
+    };
+    let mut rules = Rules::new();
+    parser.fields(specification, &mut rules)?;
+    let includes_id = matches!(rules.get(&b"_id"[..]), Some(Rule::Include));
+    let is_inclusion = parser
+        .is_inclusion
+        .unwrap_or(includes_id || !(parser.has_slice || parser.appended.is_empty()));
+    rules.entry(b"_id".to_vec()).or_insert(Rule::Include);
+    Ok(Projection {
+        rules,
+        is_inclusion,
+        appended: parser.appended,
+        collation: collation.clone(),
+    })
+}
+
+struct Parser<'a> {
+    filters: filter::Parser<'a>,
+    /// The path of the current field.
+    path: Vec<String>,
+    /// The number of parts in all paths so far.
+    parts: usize,
+    /// Whether the fields other than `_id` are included or excluded.
+    is_inclusion: Option<bool>,
+    has_slice: bool,
+    appended: Vec<String>,
+}
+
+impl Parser<'_> {
+    fn fields(&mut self, fields: &[u8], rules: &mut Rules) -> Result<()> {
+        let depth = self.path.len();
+        for field in members(fields)? {
+            if field.name.ends_with(b".$") {
+                return Err(unsupported(
+                    format!("the positional operator $ in {}", quoted(field.name)),
+                    "use $elemMatch",
+                ));
+            }
+            let parts = path::parse_strictly(field.name)?;
+            self.parts += parts.len();
+            self.path.extend_from_slice(&parts);
+            at_most(self.parts, limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
+            at_most(self.path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+            let rule = self.rule(field)?;
+            self.insert(rules, &parts, rule, field)?;
+            self.path.truncate(depth);
+        }
+        Ok(())
+    }
+
+    /// Inserts a rule at a path below `rules`; without a rule, those of the nested projection in `field`.
+    fn insert(&mut self, rules: &mut Rules, path: &[String], rule: Option<Rule>, field: Element<'_>) -> Result<()> {
+        let Some((name, rest)) = path.split_first() else {
+            return self.fields(field.value, rules);
+        };
+        let name = name.as_bytes().to_vec();
+        match rule {
+            Some(rule) if rest.is_empty() => {
+                if rules.insert(name, rule).is_none() {
+                    return Ok(());
+                }
+            }
+            rule => {
+                if let Rule::Nested(inner) = rules.entry(name).or_insert(Rule::Nested(Rules::new())) {
+                    return self.insert(inner, rest, rule, field);
+                }
+            }
+        }
+        Err(invalid(format!(
+            "{} overlaps another path of the projection: keep one of them",
+            self.shown()
+        )))
+    }
+
+    /// The rule of a field, or `None` if its value is a nested projection.
+    fn rule(&mut self, field: Element<'_>) -> Result<Option<Rule>> {
+        if field.kind == kind::BOOL || value::is_number(field) {
+            let includes = value::is_truthy(field);
+            if self.path != ["_id"] && *self.is_inclusion.get_or_insert(includes) != includes {
+                return Err(invalid(format!(
+                    "the projection mixes 1 and 0 at {}: only _id may differ",
+                    self.shown()
+                )));
+            }
+            return Ok(Some(if includes { Rule::Include } else { Rule::Exclude }));
+        }
+        let Some(inner) = field.document() else {
+            return Err(unsupported(format!("the computed field {}", self.shown()), CURE));
+        };
+        match members(inner)?[..] {
+            [first, ..] if !first.name.starts_with(b"$") || DBREF_FIELDS.contains(&first.name) => Ok(None),
+            [operator] => self.operator(operator).map(Some),
+            _ => Err(invalid(format!(
+                "the projection of {} needs fields or one operator",
+                self.shown()
+            ))),
+        }
+    }
+
+    fn operator(&mut self, operator: Element<'_>) -> Result<Rule> {
+        match (operator.name, &self.path[..]) {
+            (b"$slice", _) => {
+                self.has_slice = true;
+                slice(operator)
+            }
+            (b"$elemMatch", [name]) => {
+                self.appended.push(name.clone());
+                self.filters.element_match(operator).map(Rule::FirstMatch)
+            }
+            (b"$elemMatch", _) => Err(invalid(format!(
+                "$elemMatch projects only top-level fields, not {}",
+                self.shown()
+            ))),
+            (name, _) => Err(unsupported(format!("{} in a projection", quoted(name)), CURE)),
+        }
+    }
+
+    fn shown(&self) -> String {
+        quoted(self.path.join("."))
+    }
+}
+
+fn slice(operator: Element<'_>) -> Result<Rule> {
+    let listed = operator.array().map_or(Ok(Vec::new()), members)?;
+    let listed: Vec<_> = listed.into_iter().map(value::truncated).collect();
+    let (skip, limit) = match (value::truncated(operator), &listed[..]) {
+        (Some(count), _) => (count.min(0), count),
+        (_, &[Some(skip), Some(limit @ 1..)]) => (skip, limit),
+        _ => {
+            return Err(unsupported(
+                "this argument of $slice",
+                "write a count, or [skip, count] with a count above 0",
+            ));
+        }
+    };
+    Ok(Rule::Slice {
+        skip,
+        limit: limit.unsigned_abs() as usize,
+    })
+}

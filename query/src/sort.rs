@@ -1,0 +1,219 @@
+//! Sorts.
+//!
+//! MongoDB sorts a document by the first of the keys that an index on the same fields would have for it. An array gives
+//! one key for each element, and fields within the same array take their values from the same element.
+
+use bson::RawDocument;
+use headwater_model::limits;
+use headwater_oplog::raw::{self, Element, kind};
+
+use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::path::{self, Reached};
+use crate::{Collation, value};
+
+/// A missing field sorts like null.
+const MISSING: Reached<'_> = Reached {
+    value: Element {
+        kind: kind::NULL,
+        name: &[],
+        value: &[],
+    },
+    rest: &[],
+};
+/// An empty array sorts like undefined, which is before null.
+const NO_ELEMENT: Element<'_> = Element {
+    kind: kind::UNDEFINED,
+    ..MISSING.value
+};
+
+/// An order of documents.
+#[derive(Clone, Debug)]
+pub struct Sort {
+    fields: Vec<Field>,
+    collation: Collation,
+}
+
+#[derive(Clone, Debug)]
+struct Field {
+    path: Vec<String>,
+    descending: bool,
+}
+
+/// The place of a document in a [`Sort`]: the smaller key comes first, also in a descending sort.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SortKey(Vec<u8>);
+
+impl SortKey {
+    /// The bytes, which have the order of the keys.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Sort {
+    /// Parses a sort. The empty document gives all documents the same key.
+    pub fn parse(sort: &RawDocument, collation: &Collation) -> Result<Sort> {
+        let fields = value::members(value::checked(sort)?)?;
+        at_most(fields.len(), limits::SORT_MAX_FIELDS, "fields in the sort")?;
+        Ok(Sort {
+            fields: fields.into_iter().map(Field::parse).collect::<Result<_>>()?,
+            collation: collation.clone(),
+        })
+    }
+
+    /// Whether documents in the ascending order of their document keys are sorted already.
+    pub fn is_by_id(&self) -> bool {
+        self.fields
+            .first()
+            .is_none_or(|first| first.path == ["_id"] && !first.descending && self.collation.is_simple())
+    }
+
+    /// The key of a document. As in MongoDB, a document with two of the fields in different arrays has none.
+    pub fn key(&self, document: &[u8]) -> Result<SortKey> {
+        let cursors = self.fields.iter().map(|field| Cursor::follow(document, &field.path));
+        self.first_key(&cursors.collect::<Result<Vec<_>>>()?, &mut 0)
+    }
+
+    fn first_key(&self, cursors: &[Cursor<'_>], steps: &mut usize) -> Result<SortKey> {
+        let Some(array) = self.only_array(cursors)? else {
+            return self.encode(cursors);
+        };
+        let is_empty = array == raw::EMPTY_DOCUMENT;
+        let as_a_whole = !is_empty && cursors.iter().any(|cursor| cursor.is_open && cursor.is_nested);
+        let positions: Vec<_> = cursors.iter().map(Cursor::by_position).collect::<Result<_>>()?;
+        let is_constant = cursors
+            .iter()
+            .zip(&positions)
+            .all(|(cursor, position)| !cursor.is_open || position.is_some());
+        let mut first = None;
+        for element in raw::elements(array).chain(is_empty.then_some(Ok(NO_ELEMENT))) {
+            *steps += 1;
+            at_most(
+                *steps,
+                limits::SORT_KEY_MAX_STEPS,
+                "array elements to sort one document by",
+            )?;
+            let element = element?;
+            let next = cursors
+                .iter()
+                .zip(&positions)
+                .map(|(cursor, position)| cursor.enter(element, *position, as_a_whole));
+            let next = next.collect::<Result<Vec<_>>>()?;
+            if first.is_none() || !is_constant {
+                first = first.into_iter().chain([self.first_key(&next, steps)?]).min();
+            }
+        }
+        Ok(first.unwrap_or_default())
+    }
+
+    /// The array at which all open cursors stand.
+    fn only_array<'a>(&self, cursors: &[Cursor<'a>]) -> Result<Option<&'a [u8]>> {
+        let open = cursors.iter().zip(&self.fields).filter(|(cursor, _)| cursor.is_open);
+        let mut arrays = open.map(|(cursor, field)| (cursor.at.value.value, field));
+        let Some((array, one)) = arrays.next() else {
+            return Ok(None);
+        };
+        if let Some((_, other)) = arrays.find(|(other, _)| !std::ptr::eq(*other, array)) {
+            let [one, other] = [one, other].map(|field| quoted(field.path.join(".")));
+            return Err(invalid(format!(
+                "a document has parallel arrays at {one} and {other}: sort by only one of them"
+            )));
+        }
+        Ok(Some(array))
+    }
+
+    fn encode(&self, cursors: &[Cursor<'_>]) -> Result<SortKey> {
+        let mut key = Vec::new();
+        for (cursor, field) in cursors.iter().zip(&self.fields) {
+            // No key is a prefix of another, so inverted bytes have the reverse order.
+            let mask = if field.descending { 0xFF } else { 0 };
+            key.extend(
+                self.collation
+                    .key(cursor.at.value)?
+                    .as_bytes()
+                    .iter()
+                    .map(|byte| byte ^ mask),
+            );
+        }
+        Ok(SortKey(key))
+    }
+}
+
+impl Field {
+    fn parse(field: Element<'_>) -> Result<Field> {
+        if field.name == b"$natural" {
+            return Err(unsupported("a sort by $natural", "sort by _id or another field"));
+        }
+        if field.kind == kind::DOCUMENT && raw::find(field.value, "$meta")?.is_some() {
+            return Err(unsupported("a sort by $meta", "sort by a field"));
+        }
+        match value::truncated(field) {
+            Some(direction @ (1 | -1)) => Ok(Field {
+                path: path::parse_strictly(field.name)?,
+                descending: direction < 0,
+            }),
+            _ => Err(invalid(format!(
+                "the sort by {} needs 1 for ascending or -1 for descending",
+                quoted(field.name)
+            ))),
+        }
+    }
+}
+
+/// How far the path of one field has been followed.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    at: Reached<'a>,
+    /// Whether it stands at an array that it has yet to enter.
+    is_open: bool,
+    /// Whether it came there by a position in another array. Such an array sorts as a whole.
+    is_nested: bool,
+}
+
+impl<'a> Cursor<'a> {
+    fn follow(document: &'a [u8], path: &'a [String]) -> Result<Self> {
+        let at = path::follow(document, path)?.unwrap_or(MISSING);
+        Ok(Cursor {
+            at,
+            is_open: at.value.kind == kind::ARRAY,
+            is_nested: false,
+        })
+    }
+
+    /// The next cursor, if the path continues with a position that the array has.
+    fn by_position(&self) -> Result<Option<Self>> {
+        let array = self.at.value.value;
+        let Some(element) = self
+            .at
+            .rest
+            .first()
+            .map_or(Ok(None), |position| raw::find(array, position))?
+        else {
+            return Ok(None);
+        };
+        Ok(Some(Cursor {
+            is_nested: element.kind == kind::ARRAY,
+            ..Cursor::follow(array, self.at.rest)?
+        }))
+    }
+
+    /// The next cursor for one element of the array.
+    fn enter(mut self, element: Element<'a>, by_position: Option<Self>, as_a_whole: bool) -> Result<Self> {
+        let Some(name) = self.at.rest.first() else {
+            if self.is_open && !as_a_whole {
+                self.at.value = element;
+            }
+            self.is_open = false;
+            return Ok(self);
+        };
+        let fields = element.document().unwrap_or(&raw::EMPTY_DOCUMENT);
+        match by_position {
+            Some(_) if raw::find(fields, name)?.is_some() => Err(invalid(format!(
+                "in an array of a document, {} is both a position and a field: sort by another path",
+                quoted(name)
+            ))),
+            Some(next) => Ok(next),
+            None => Cursor::follow(fields, self.at.rest),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads BSON values as the query language does.
+
+use bson::RawDocument;
+use headwater_model::limits;
+use headwater_oplog::key::{Decimal, class};
+use headwater_oplog::raw::{self, Element, kind};
+use headwater_oplog::validate;
+
+use crate::error::{Result, at_most};
+
+/// The bytes of a filter, projection, sort or collation, if they are valid BSON within the limits.
+pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
+    let bytes = specification.as_bytes();
+    at_most(bytes.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
+    validate::document(bytes)?;
+    check_depth(bytes, 1)?;
+    Ok(bytes)
+}
+
+fn check_depth(document: &[u8], depth: usize) -> Result<()> {
+    at_most(depth, limits::FILTER_MAX_DEPTH, "levels of nesting")?;
+    for element in raw::elements(document) {
+        if let Some(inner) = container(element?) {
+            check_depth(inner, depth + 1)?;
+        }
+    }
+    Ok(())
+}
+
+/// The elements of a document or array.
+pub fn members(document: &[u8]) -> Result<Vec<Element<'_>>> {
+    raw::elements(document).map(|element| Ok(element?)).collect()
+}
+
+/// The number of elements of an array.
+pub fn length(array: &[u8]) -> Result<usize> {
+    raw::elements(array).map(|element| Ok(element.map(|_| 1)?)).sum()
+}
+
+/// Whether `test` holds for any item. It stops at the first one, or at an error.
+pub fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Result<bool>) -> Result<bool> {
+    for item in items {
+        if test(item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether `test` holds for all items.
+pub fn all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Result<bool>) -> Result<bool> {
+    Ok(!any(items, |item| Ok(!test(item)?))?)
+}
+
+/// The bytes of a document or an array.
+pub fn container(value: Element<'_>) -> Option<&[u8]> {
+    value.document().or(value.array())
+}
+
+/// The text of a string or a symbol.
+pub fn text(value: Element<'_>) -> Option<&[u8]> {
+    match value.kind {
+        kind::SYMBOL => Element {
+            kind: kind::STRING,
+            ..value
+        }
+        .text(),
+        _ => value.text(),
+    }
+}
+
+/// The bytes of binary data, without length and subtype.
+pub fn binary(value: Element<'_>) -> Option<&[u8]> {
+    value.value.get(5..).filter(|_| value.kind == kind::BINARY)
+}
+
+/// The pattern and the flags of a regular expression.
+pub fn regex(value: Element<'_>) -> Option<(&[u8], &[u8])> {
+    let mut parts = (value.kind == kind::REGEX).then(|| value.value.split(|byte| *byte == 0))?;
+    parts.next().zip(parts.next())
+}
+
+pub fn is_number(value: Element<'_>) -> bool {
+    class(value.kind) == class(kind::INT32)
+}
+
+pub fn is_nan(value: Element<'_>) -> bool {
+    double(value).is_some_and(f64::is_nan) || decimal(value) == Some(Decimal::Nan)
+}
+
+/// Every value counts as true except `false`, zero, null and undefined.
+pub fn is_truthy(value: Element<'_>) -> bool {
+    !matches!(value.kind, kind::NULL | kind::UNDEFINED) && value.bool() != Some(false) && integer(value) != Some(0)
+}
+
+/// A number of any type, if it is a 64-bit integer.
+pub fn integer(value: Element<'_>) -> Option<i64> {
+    integer_part(value).and_then(|(part, exact)| exact.then_some(part))
+}
+
+/// A number of any type without its fraction, if that is a 64-bit integer.
+pub fn truncated(value: Element<'_>) -> Option<i64> {
+    integer_part(value).map(|(part, _)| part)
+}
+
+/// The integer part of a number, and whether it equals the number.
+fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
+    if let Some(number) = double(value) {
+        let fits = (i64::MIN as f64..-(i64::MIN as f64)).contains(&number);
+        return fits.then(|| (number as i64, number.fract() == 0.0));
+    }
+    let Some(Decimal::Finite {
+        negative,
+        coefficient,
+        exponent,
+    }) = decimal(value)
+    else {
+        return value.number().map(|number| (number, true));
+    };
+    let scale = 10u128.saturating_pow(exponent.unsigned_abs());
+    let (magnitude, exact) = if exponent < 0 {
+        (coefficient / scale, coefficient.is_multiple_of(scale))
+    } else {
+        (coefficient.checked_mul(scale)?, true)
+    };
+    let magnitude = i128::try_from(magnitude).ok()?;
+    Some((
+        i64::try_from(if negative { -magnitude } else { magnitude }).ok()?,
+        exact,
+    ))
+}
+
+fn double(value: Element<'_>) -> Option<f64> {
+    let bytes = value.value.try_into().ok()?;
+    (value.kind == kind::DOUBLE).then(|| f64::from_le_bytes(bytes))
+}
+
+fn decimal(value: Element<'_>) -> Option<Decimal> {
+    let bytes = value.value.try_into().ok()?;
+    (value.kind == kind::DECIMAL128).then(|| Decimal::decode(bytes))
+}
