@@ -3,6 +3,7 @@
 mod count;
 mod effects;
 mod jobs;
+mod stepwise;
 #[cfg(test)]
 mod tests;
 mod trim;

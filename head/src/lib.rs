@@ -6,12 +6,14 @@
 //! - The jobs: [`flush`] writes changes as layers, [`compact`] merges layers, [`image`] writes an image.
 //! - [`build`]: the bottom layers of an initial sync.
 //! - [`scan`]: reading a collection. `audit`: verifying that its stored layers are complete.
+//! - [`difference`]: comparing two states of a collection.
 
 mod audit;
 pub mod build;
 mod catalog;
 pub mod collection;
 pub mod compact;
+pub mod difference;
 pub mod error;
 pub mod flush;
 pub mod head;

@@ -65,6 +65,20 @@ impl Scan {
         Ok(batch)
     }
 
+    /// The next document up to the key `last`, without reading ahead. After `None` the scan must not be used.
+    pub async fn next_up_to(&mut self, last: Option<&DocumentKey>) -> Result<Option<Scanned>, HeadError> {
+        while let Some(Step::Record { key, oldest, newer }) = self.merge.next(|_, _, _| false).await?
+            && last.is_none_or(|last| key <= last.0)
+        {
+            self.pace.step().await;
+            let record = stack::composed(self.collection, &key, oldest.1, newer)?;
+            if let ResolvedRecord::Document { doc, place } = stack::settled(self.collection, &key, record)? {
+                return Ok(Some((DocumentKey(key), doc, place)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Reads to the end and returns counts and hash.
     pub async fn digest(mut self) -> Result<Digest, HeadError> {
         let (mut documents, mut bytes, mut hasher) = (0, 0, blake3::Hasher::new());

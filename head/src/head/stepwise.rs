@@ -1,0 +1,34 @@
+//! For readers that look at a head between the effects of one entry, or compare two heads.
+
+use std::sync::Arc;
+
+use headwater_model::{CollectionUuid, Optime};
+use headwater_oplog::effect::Effect;
+use headwater_oplog::interpret::Interpreter;
+use headwater_store::blocks::Blocks;
+
+use super::Head;
+use crate::difference::Lookup;
+use crate::error::{HeadError, HeadFault};
+
+impl Head {
+    /// An interpreter for the entries after [`Head::applied`].
+    pub fn interpreter(&self) -> Interpreter {
+        self.interpreter.clone()
+    }
+
+    /// Applies one effect of the entry at `at`. [`Head::applied`] does not move, so no image may be made of this head.
+    pub fn apply_one(&mut self, at: Optime, effect: Effect) -> Result<(), HeadFault> {
+        self.apply_effects(at, &mut vec![effect])
+    }
+
+    /// The blockstore of its layers.
+    pub fn blocks(&self) -> Arc<dyn Blocks> {
+        self.blocks.clone()
+    }
+
+    /// Reads documents of a collection by ascending keys.
+    pub fn lookup(&self, uuid: CollectionUuid) -> Result<Lookup<'_>, HeadError> {
+        Ok(Lookup::new(&self.blocks, self.known(uuid)?))
+    }
+}
