@@ -151,6 +151,23 @@ pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
 /// A collection is counted exactly if it has at most this many changes since its last compaction. For each, a block may
 /// have to be read, which takes a tenth of a millisecond: five seconds at most.
 pub const COUNT_CHANGES_MAX: u64 = 50_000;
+
+/// Requests that read the past on one daemon at once. Each may fill a memtable and keep a core busy.
+pub const PAST_READS_MAX: usize = 4;
+/// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.
+pub const PAST_READ_DEFAULT_BYTES: u64 = 100_000_000_000;
+/// How long it runs unless it asks for more: the time for those bytes at 30 MB/s.
+pub const PAST_DEFAULT_SECONDS: u64 = 3600;
+/// How long it runs at most, so that a forgotten reader frees its place.
+pub const PAST_MAX_SECONDS: u64 = 86_400;
+/// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
+pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
+/// Writes of a rewind in one command: few enough that the answer has space for an error about each.
+pub const REWIND_BATCH_WRITES: usize = 1000;
+/// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.
+pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
+/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second.
+pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;
 /// Restores that run at once.

@@ -13,6 +13,7 @@ use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
+use headwater_protocol::past::{ChangesRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, VersionsRequest};
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
     SnapshotChange,
@@ -52,6 +53,11 @@ fn schemas() -> Map<String, Value> {
             VerificationRequest,
             RestoreRequest,
             RestoreOrder,
+            QueryRequest,
+            ChangesRequest,
+            VersionsRequest,
+            DiffRequest,
+            RewindRequest,
             Acknowledge,
             CreateKey,
         ]
@@ -72,6 +78,7 @@ fn schemas() -> Map<String, Value> {
             CheckView,
             RestorePlanView,
             RestoreView,
+            PastLine,
             AlertView,
             ChannelTest,
             ClusterView,

@@ -23,6 +23,7 @@ use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::OplogStore;
 
 use crate::definitions;
+use crate::naming::Namespaces;
 use crate::source::{InMemoryCollections, PointInTimeCollection, Rows, Source, SourceFault};
 use rows::{CappedRows, KeyedRows, backup};
 
@@ -150,6 +151,9 @@ pub enum Extent {
     /// These collections, and those whose documents define something: views, accounts, settings, routing tables. All others are
     /// only counted, which takes no memory and a fraction of the time; their documents cannot be read.
     Only(BTreeSet<CollectionUuid>),
+    /// Like `Only`, and also the collections that have one of these names in the image or when they are created. No collection
+    /// is counted, since that reads every block that changed.
+    Named(Namespaces, BTreeSet<CollectionUuid>),
 }
 
 impl Extent {
@@ -204,10 +208,16 @@ pub async fn materialize(
     let source_version = image.source_version.clone();
     let at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
+    let is_counted = !matches!(extent, Extent::Named(..));
     let mut head = match extent {
         Extent::Everything => Head::open(blocks.clone(), image).await?,
         Extent::Only(wanted) => {
             let keep: Keep = Box::new(move |uuid, namespace| wanted.contains(&uuid) || defines(namespace));
+            Head::open_part(blocks.clone(), image, keep).await?
+        }
+        Extent::Named(names, wanted) => {
+            let keep: Keep =
+                Box::new(move |uuid, name| names.contains(name) || wanted.contains(&uuid) || defines(name));
             Head::open_part(blocks.clone(), image, keep).await?
         }
     };
@@ -217,7 +227,7 @@ pub async fn materialize(
         if tip < until {
             return Err(MaterializeFault::OplogEnds { tip, until });
         }
-        apply(&mut head, &blocks, oplog, until).await?;
+        apply(&mut head, oplog, until).await?;
     }
     let undecided = match (prepared, oplog) {
         (Prepared::AtCommitTime, Some(oplog)) => decide(&mut head, oplog, until).await?,
@@ -229,7 +239,11 @@ pub async fn materialize(
     flush_memtable(&mut head, &blocks).await?;
     let mut collections = Vec::new();
     for collection in head.collections() {
-        collections.push(described(collection, head.count(collection.uuid()).await?)?);
+        let count = match is_counted {
+            true => head.count(collection.uuid()).await?,
+            false => Count::default(),
+        };
+        collections.push(described(collection, count)?);
     }
     Ok(PointInTimeData {
         head,
@@ -239,12 +253,7 @@ pub async fn materialize(
     })
 }
 
-async fn apply(
-    head: &mut Head,
-    blocks: &Arc<dyn Blocks>,
-    oplog: &Arc<OplogStore>,
-    until: Ts,
-) -> Result<(), MaterializeFault> {
+async fn apply(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<(), MaterializeFault> {
     let mut reader = oplog.read(head.applied());
     while let Some(slice) = reader.next().await? {
         for raw in documents(&slice.payload) {
@@ -259,13 +268,7 @@ async fn apply(
             }
             head.apply(slice.payload.slice_ref(raw))?;
         }
-        if head.memtable_bytes() >= limits::MEMTABLE_BUDGET_BYTES {
-            flush_memtable(head, blocks).await?;
-            for job in head.plan_compaction() {
-                let done = job.run(blocks.clone()).await?;
-                head.finish_compaction(done);
-            }
-        }
+        limit_memtable(head).await?;
         if slice.header.last.ts >= until {
             return Ok(());
         }
@@ -304,6 +307,19 @@ async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<O
     let undecided = Undecided::of(&outlook);
     head.commit_early(&outlook.into_commits())?;
     Ok(undecided)
+}
+
+/// Flushes and compacts a head whose changes in memory have reached their budget.
+pub(crate) async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
+    if head.memtable_bytes() >= limits::MEMTABLE_BUDGET_BYTES {
+        let blocks = head.blocks();
+        flush_memtable(head, &blocks).await?;
+        for job in head.plan_compaction() {
+            let done = job.run(blocks.clone()).await?;
+            head.finish_compaction(done);
+        }
+    }
+    Ok(())
 }
 
 async fn flush_memtable(head: &mut Head, blocks: &Arc<dyn Blocks>) -> Result<(), HeadError> {
@@ -405,6 +421,20 @@ impl PointInTimeData {
             held = held.with(collection.clone(), documents);
         }
         Ok(Some(held))
+    }
+
+    /// The collections with these names whose documents were not built.
+    pub fn without_documents(&self, names: &Namespaces) -> BTreeSet<CollectionUuid> {
+        let unbuilt = self.head.collections().filter(|found| !found.has_documents());
+        unbuilt
+            .filter(|found| names.contains(found.namespace()))
+            .map(|found| found.uuid())
+            .collect()
+    }
+
+    /// The head, to apply more of the oplog to it.
+    pub(crate) fn into_head(self) -> Head {
+        self.head
     }
 
     /// The head itself, for callers that read it in other ways.

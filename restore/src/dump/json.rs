@@ -38,7 +38,8 @@ pub fn text(out: &mut String, text: &str) {
     out.push_str(&serde_json::Value::from(text).to_string());
 }
 
-fn value(out: &mut String, bson: &Bson) {
+/// Writes any value.
+pub fn value(out: &mut String, bson: &Bson) {
     if let Some((kind, bytes)) = definitions::sealed(bson) {
         return raw_value(out, kind, bytes);
     }

@@ -18,7 +18,7 @@ mod archive;
 mod directory;
 mod expressible;
 mod file_name;
-mod json;
+pub(crate) mod json;
 mod metadata;
 mod parser;
 mod to_directory;

@@ -5,6 +5,7 @@
 //! `docs/OPLOG.md`, "Namespaces".
 
 mod choose;
+mod names;
 mod pattern;
 mod view;
 
@@ -12,6 +13,7 @@ use headwater_model::Namespace;
 use headwater_protocol::admin::Rename;
 
 pub use choose::{Chosen, Item, Kind, choose};
+pub use names::Namespaces;
 pub use pattern::{Pattern, Renaming};
 
 /// Prefix of the collection that stores a time-series collection.

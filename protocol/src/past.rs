@@ -1,0 +1,288 @@
+//! The messages that read the past of a deployment without a restore, and rewind a collection.
+//!
+//! Documents, filters and values travel as text, so that no JSON parser rounds their numbers or reorders their fields.
+//! Requests take the syntax of mongosh or Extended JSON; answers have Extended JSON.
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::{At, Position};
+use crate::agent::Refusal;
+
+/// Options of every request that reads the past.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReadOptions {
+    /// One member of a sharded cluster, with its orphans. By default the cluster answers as one.
+    pub replica_set: Option<String>,
+    /// The request fails once it has read more bytes than this from the backup; 100 GB by default.
+    pub max_read_bytes: Option<u64>,
+    /// The request fails after this many seconds; an hour by default, a day at most.
+    pub max_seconds: Option<u64>,
+}
+
+/// Finds documents of one collection at a point in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct QueryRequest {
+    /// The collection, as `db.collection`.
+    pub namespace: String,
+    /// The point in time.
+    pub at: At,
+    /// A filter of MongoDB.
+    pub filter: Option<String>,
+    /// The fields that are returned.
+    pub projection: Option<String>,
+    /// The order; by `_id` by default.
+    pub sort: Option<String>,
+    /// How strings are compared; as in the collection by default.
+    pub collation: Option<String>,
+    /// The most documents that are returned or counted.
+    pub limit: Option<u64>,
+    /// Whether only the number of documents is returned.
+    #[serde(default)]
+    pub count: bool,
+    /// Whether documents are in canonical Extended JSON, which keeps the types of numbers.
+    #[serde(default)]
+    pub canonical: bool,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// Searches the stored oplog for bursts of changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ChangesRequest {
+    /// Patterns such as `shop.*`; all collections of users by default.
+    #[serde(default)]
+    pub namespaces: Vec<String>,
+    /// The operations; all by default.
+    #[serde(default)]
+    pub operations: Vec<Operation>,
+    /// Where the search begins; an hour before its end by default.
+    pub since: Option<At>,
+    /// Where the search ends; at the newest stored entry by default.
+    pub until: Option<At>,
+    /// A filter that the document must match before or after the change.
+    pub filter: Option<String>,
+    /// The most bursts that are returned: drops and renames first, then the largest.
+    pub limit: Option<u64>,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// Lists the versions of one document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct VersionsRequest {
+    /// The collection, as `db.collection`.
+    pub namespace: String,
+    /// The value of `_id`.
+    pub id: String,
+    /// Where the search begins; at the oldest snapshot by default.
+    pub since: Option<At>,
+    /// Where the search ends; at the newest stored entry by default.
+    pub until: Option<At>,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// Compares two points in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DiffRequest {
+    /// Patterns such as `shop.*`; all collections of users by default.
+    #[serde(default)]
+    pub namespaces: Vec<String>,
+    /// The first point in time.
+    pub from: At,
+    /// The second point in time.
+    pub to: At,
+    /// Whether the documents that differ are returned too.
+    #[serde(default)]
+    pub show: bool,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// Returns the documents of a collection at the source to an earlier state.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RewindRequest {
+    /// The collection, as `db.collection`.
+    pub namespace: String,
+    /// The point in time to return to.
+    pub to: At,
+    /// The connection string of the source, with a user that may write to the collection.
+    pub uri: String,
+    /// The operations that are undone, of `insert`, `update` and `delete`; all three by default.
+    #[serde(default)]
+    pub only: Vec<Operation>,
+    /// Documents that are no longer as they were at this point in time are left alone.
+    pub keep_newer: Option<At>,
+    /// Whether only the plan is returned.
+    pub dry_run: bool,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// A kind of change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// A document was inserted.
+    Insert,
+    /// A document was updated or replaced.
+    Update,
+    /// A document was deleted.
+    Delete,
+    /// A collection was created.
+    Create,
+    /// A collection was dropped, or replaced by another one.
+    Drop,
+    /// A collection was renamed.
+    Rename,
+    /// Indexes were created.
+    CreateIndex,
+    /// An index was dropped.
+    DropIndex,
+    /// The options of a collection or of an index were changed.
+    Modify,
+}
+
+impl Operation {
+    /// Whether it changes one document, and not a collection.
+    pub fn is_of_document(self) -> bool {
+        matches!(self, Operation::Insert | Operation::Update | Operation::Delete)
+    }
+}
+
+/// One line of an answer about the past. An answer is complete only if its last line is `end`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum PastLine {
+    /// The position that a query reads.
+    At(Position),
+    /// The position where a search or a comparison begins.
+    From(Position),
+    /// The position where a search or a comparison ends.
+    To(Position),
+    /// A document that a query found.
+    Document(String),
+    /// The number of documents that a query found.
+    Count(u64),
+    /// A burst of changes.
+    Burst(Burst),
+    /// A version of a document.
+    Version(DocumentVersion),
+    /// A document that differs.
+    Difference(DocumentDiff),
+    /// A collection that differs.
+    Collection(CollectionDiff),
+    /// The plan of a rewind, and then its progress.
+    Rewind(RewindView),
+    /// Something that the user should know about the answer.
+    Remark(String),
+    /// The bytes read from the backup so far; sent every second.
+    Progress(u64),
+    /// The answer is complete, after this many bytes were read from the backup.
+    End(u64),
+    /// The request has failed.
+    Error(Refusal),
+}
+
+/// Changes of one kind in one collection, close together in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Burst {
+    /// The collection, by the name that it had then.
+    pub namespace: String,
+    /// The kind of change.
+    pub operation: Operation,
+    /// The new name, after a rename.
+    pub renamed_to: Option<String>,
+    /// The number of changes.
+    pub count: u64,
+    /// The last point in time without any of them.
+    pub before: Position,
+    /// The first change.
+    pub first: Position,
+    /// The last change.
+    pub last: Position,
+}
+
+/// A document from one point in time on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DocumentVersion {
+    /// The point in time.
+    pub at: Position,
+    /// The change; null if the document was found so where the search begins, or after a gap in the oplog.
+    pub operation: Option<Operation>,
+    /// The paths of the fields that differ from the version before.
+    pub fields: Vec<String>,
+    /// The document; null if it no longer exists.
+    pub document: Option<String>,
+}
+
+/// A document at two points in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DocumentDiff {
+    /// Its collection.
+    pub namespace: String,
+    /// The document at the first one; null if it was added.
+    pub before: Option<String>,
+    /// The document at the second one; null if it was removed.
+    pub after: Option<String>,
+}
+
+/// How a collection differs between two points in time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CollectionDiff {
+    /// Its name.
+    pub namespace: String,
+    /// Documents that only the second one has.
+    pub added: u64,
+    /// Documents that only the first one has.
+    pub removed: u64,
+    /// Documents that both have, with other bytes.
+    pub changed: u64,
+    /// What else differs: `created`, `dropped`, `replaced`, `options`, `indexes`.
+    pub definition: Vec<String>,
+}
+
+/// The plan of a rewind, and how far it is carried out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RewindView {
+    /// Documents to insert, because they were deleted.
+    pub insert: u64,
+    /// Documents to replace, because they were updated.
+    pub replace: u64,
+    /// Documents to delete, because they were inserted.
+    pub delete: u64,
+    /// Documents that differ and are left alone, because of `only` or `keep_newer`.
+    pub kept: u64,
+    /// The snapshot that was taken before the first write.
+    pub snapshot: Option<String>,
+    /// Writes that were carried out.
+    pub written: u64,
+    /// Writes that were left out, because the document changed during the rewind.
+    pub skipped: u64,
+    /// Writes that the server refused, for example because of a unique index.
+    pub refused: u64,
+}

@@ -1,0 +1,44 @@
+//! The collections that a request about the past reads.
+
+use headwater_head::live::is_users;
+use headwater_model::Namespace;
+
+use super::{NamingFault, Pattern};
+
+/// A choice of collections by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Namespaces {
+    /// No collection.
+    Nothing,
+    /// One collection; a star in its name is an ordinary character.
+    One(Namespace),
+    /// Those that match a pattern.
+    Matching(Vec<Pattern>),
+    /// Those of users, without the server's own.
+    OfUsers,
+    /// All that a backup keeps.
+    All,
+}
+
+impl Namespaces {
+    /// Parses patterns; none stands for the collections of users.
+    pub fn parse(patterns: &[String]) -> Result<Namespaces, NamingFault> {
+        if patterns.is_empty() {
+            return Ok(Namespaces::OfUsers);
+        }
+        let patterns: Result<_, _> = patterns.iter().map(|text| Pattern::new(text)).collect();
+        patterns.map(Namespaces::Matching)
+    }
+
+    /// Whether a collection is chosen.
+    pub fn contains(&self, namespace: &Namespace) -> bool {
+        let is_named = match self {
+            Namespaces::Nothing => false,
+            Namespaces::One(one) => one == namespace,
+            Namespaces::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(namespace)),
+            Namespaces::OfUsers => is_users(namespace),
+            Namespaces::All => true,
+        };
+        is_named && namespace.is_kept()
+    }
+}

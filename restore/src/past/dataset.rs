@@ -1,0 +1,203 @@
+//! A deployment at one instant, read by name and by key. A sharded cluster shows what its routers would show.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_head::difference::Lookup;
+use headwater_head::{Collection, Scan};
+use headwater_model::{CollectionUuid, Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_query::KeyRange;
+
+use super::unreadable;
+use crate::materialize::PointInTimeData;
+use crate::routing::{CollectionPlacement, Routing, Table};
+use crate::source::views;
+
+/// A deployment at one instant.
+pub struct Dataset {
+    /// The instant.
+    pub at: Ts,
+    members: Vec<Arc<PointInTimeData>>,
+    collections: BTreeMap<Namespace, Vec<Part>>,
+}
+
+/// What one replica set holds of a collection.
+pub(super) struct Part {
+    /// Empty unless the replica set is a shard.
+    pub shard: String,
+    data: Arc<PointInTimeData>,
+    uuid: CollectionUuid,
+    /// The chunks, if the collection is sharded.
+    table: Option<Arc<Table>>,
+}
+
+impl Part {
+    pub fn lookup(&self) -> Result<Lookup<'_>, Refusal> {
+        self.data.head().lookup(self.uuid).map_err(unreadable)
+    }
+
+    fn owns(&self, document: &[u8]) -> Result<bool, Refusal> {
+        let Some(table) = &self.table else { return Ok(true) };
+        Ok(table.owner(document).map_err(Refusal::internal)? == Some(&self.shard))
+    }
+}
+
+impl Dataset {
+    /// One replica set.
+    pub fn of_replica_set(at: Ts, data: PointInTimeData) -> Dataset {
+        let mut dataset = Dataset::empty(at);
+        dataset.add("", data, Namespace::is_kept);
+        dataset
+    }
+
+    /// A sharded cluster: the shards by name, and the users and roles of the config servers.
+    pub fn of_cluster(
+        at: Ts,
+        config: PointInTimeData,
+        routing: &Routing,
+        shards: Vec<(String, PointInTimeData)>,
+    ) -> Dataset {
+        let mut dataset = Dataset::empty(at);
+        dataset.add("", config, |name| name.is_kept() && name.db == "admin");
+        for (shard, data) in shards {
+            dataset.add(&shard, data, |name| {
+                name.is_kept()
+                    && routing.place(name) != CollectionPlacement::Everywhere
+                    && routing.has_part_of(&shard, name)
+            });
+        }
+        for (name, parts) in &mut dataset.collections {
+            if let CollectionPlacement::Sharded(table) = routing.place(name) {
+                parts.iter_mut().for_each(|part| part.table = Some(table.clone()));
+            }
+        }
+        dataset
+    }
+
+    fn empty(at: Ts) -> Dataset {
+        Dataset {
+            at,
+            members: Vec::new(),
+            collections: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, shard: &str, data: PointInTimeData, is_shown: impl Fn(&Namespace) -> bool) {
+        let data = Arc::new(data);
+        for collection in data.head().collections().filter(|found| is_shown(found.namespace())) {
+            let parts = self.collections.entry(collection.namespace().clone()).or_default();
+            parts.push(Part {
+                shard: shard.to_owned(),
+                data: data.clone(),
+                uuid: collection.uuid(),
+                table: None,
+            });
+        }
+        self.members.push(data);
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &Namespace> {
+        self.collections.keys()
+    }
+
+    pub(super) fn parts(&self, name: &Namespace) -> &[Part] {
+        self.collections.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The UUID, options and indexes of a collection.
+    pub(super) fn definition(&self, name: &Namespace) -> Option<&Collection> {
+        let part = self.parts(name).first()?;
+        part.data.head().collection(part.uuid)
+    }
+
+    /// Like [`Dataset::definition`], with a refusal that says what else has the name.
+    pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, Refusal> {
+        if let Some(collection) = self.definition(name) {
+            return Ok(collection);
+        }
+        for member in &self.members {
+            let found = views(&**member).await.map_err(Refusal::internal)?;
+            if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
+                return Err(Refusal::invalid(format!(
+                    "{name} is a view or a time series, which only a server can compute; its data are in {}.{}",
+                    name.db, view.view_on
+                )));
+            }
+        }
+        let message = format!(
+            "there is no collection {name} at {}; `headwater changes --op create,drop,rename` shows when it existed",
+            self.at
+        );
+        Err(Refusal::new(RefusalKind::NotFound, message))
+    }
+
+    /// Reads documents of a collection by key. A collection that does not exist has none.
+    pub fn by_key(&self, name: &Namespace) -> Result<ByKey<'_>, Refusal> {
+        let parts = self.parts(name).iter().map(|part| Ok((part, part.lookup()?)));
+        parts.collect::<Result<_, _>>().map(ByKey)
+    }
+
+    /// Reads the documents of a collection within a range of keys.
+    pub(super) fn in_order(&self, name: &Namespace, range: KeyRange) -> Result<InOrder<'_>, Refusal> {
+        let mut scans = Vec::new();
+        for part in self.parts(name) {
+            let scan = part.data.head().scan(part.uuid, range.from.clone());
+            scans.push((part, scan.map_err(unreadable)?));
+        }
+        Ok(InOrder {
+            behind: (0..scans.len()).collect(),
+            scans,
+            next: BTreeMap::new(),
+            last: range.to,
+        })
+    }
+}
+
+/// Reads documents by ascending keys.
+pub struct ByKey<'a>(Vec<(&'a Part, Lookup<'a>)>);
+
+impl ByKey<'_> {
+    /// The documents with this key. There can be several, because `_id` is unique only within a shard.
+    pub async fn get(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, Refusal> {
+        let mut found = Vec::new();
+        for (part, lookup) in &mut self.0 {
+            if let Some(document) = lookup.get(key).await.map_err(unreadable)?
+                && part.owns(&document)?
+            {
+                found.push(document);
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Merges the scans of all shards in the order of keys.
+pub(super) struct InOrder<'a> {
+    scans: Vec<(&'a Part, Scan)>,
+    /// The next document of each scan, by key and number of the scan.
+    next: BTreeMap<(DocumentKey, usize), Bytes>,
+    /// The scans whose next document is not read yet.
+    behind: Vec<usize>,
+    last: Option<DocumentKey>,
+}
+
+impl InOrder<'_> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+        while let Some(number) = self.behind.pop() {
+            let (part, scan) = &mut self.scans[number];
+            while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
+                if part.owns(&document)? {
+                    self.next.insert((key, number), document);
+                    break;
+                }
+            }
+        }
+        Ok(self.next.pop_first().map(|((_, number), document)| {
+            self.behind.push(number);
+            document
+        }))
+    }
+}

@@ -1,0 +1,143 @@
+//! Compares two instants of a deployment. Collections are paired by name, documents by `_id`.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_head::Collection;
+use headwater_head::difference::Candidates;
+use headwater_model::Namespace;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
+
+use super::dataset::{ByKey, Dataset, Part};
+use super::{Lines, json, unreadable};
+use crate::naming::Namespaces;
+
+/// A document that differs; at least one instant has it.
+pub(super) struct Difference {
+    pub key: DocumentKey,
+    pub before: Option<Bytes>,
+    pub after: Option<Bytes>,
+}
+
+impl Difference {
+    /// The operation that leads from the first instant to the second.
+    pub fn operation(&self) -> Operation {
+        match (&self.before, &self.after) {
+            (None, _) => Operation::Insert,
+            (_, None) => Operation::Delete,
+            _ => Operation::Update,
+        }
+    }
+}
+
+/// The differences of one collection, in the order of keys. A document that only moved to another shard is none.
+pub(super) struct Differences<'a> {
+    candidates: Candidates,
+    before: ByKey<'a>,
+    after: ByKey<'a>,
+    found: Vec<Difference>,
+}
+
+impl<'a> Differences<'a> {
+    pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, Refusal> {
+        let (old, new) = (from.parts(name), to.parts(name));
+        let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
+        let mut candidates = Candidates::default();
+        for shard in shards {
+            let state = |parts: &'a [Part]| {
+                parts
+                    .iter()
+                    .find(|part| part.shard == *shard)
+                    .map(Part::lookup)
+                    .transpose()
+            };
+            candidates.add([state(old)?, state(new)?]);
+        }
+        Ok(Differences {
+            candidates,
+            before: from.by_key(name)?,
+            after: to.by_key(name)?,
+            found: Vec::new(),
+        })
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Difference>, Refusal> {
+        while self.found.is_empty()
+            && let Some(key) = self.candidates.next().await.map_err(unreadable)?
+        {
+            // Layers in scratch storage are not metered, so nothing else may yield here.
+            tokio::task::coop::consume_budget().await;
+            let (mut before, mut after) = (self.before.get(&key).await?, self.after.get(&key).await?);
+            before.retain(|old| after.extract_if(.., |new| new == old).count() == 0);
+            while !before.is_empty() || !after.is_empty() {
+                self.found.push(Difference {
+                    key: key.clone(),
+                    before: before.pop(),
+                    after: after.pop(),
+                });
+            }
+        }
+        Ok(self.found.pop())
+    }
+}
+
+/// Sends a line for each collection that differs, after its documents if `show` is set.
+pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, out: &Lines) -> Result<(), Refusal> {
+    let chosen: BTreeSet<&Namespace> = from
+        .names()
+        .chain(to.names())
+        .filter(|name| names.contains(name))
+        .collect();
+    if chosen.is_empty() && *names != Namespaces::OfUsers {
+        let message = "--ns matches no collection at either instant; check its spelling";
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    }
+    out.send(PastLine::From(from.at.into())).await?;
+    out.send(PastLine::To(to.at.into())).await?;
+    for name in chosen {
+        let mut summary = CollectionDiff {
+            namespace: name.to_string(),
+            definition: redefined(from.definition(name), to.definition(name)),
+            ..CollectionDiff::default()
+        };
+        let mut differences = Differences::new(name, from, to)?;
+        while let Some(difference) = differences.next().await? {
+            match difference.operation() {
+                Operation::Insert => summary.added += 1,
+                Operation::Delete => summary.removed += 1,
+                _ => summary.changed += 1,
+            }
+            if show {
+                let shown = DocumentDiff {
+                    namespace: summary.namespace.clone(),
+                    before: difference.before.as_deref().map(json::relaxed).transpose()?,
+                    after: difference.after.as_deref().map(json::relaxed).transpose()?,
+                };
+                out.send(PastLine::Difference(shown)).await?;
+            }
+        }
+        if summary.added + summary.removed + summary.changed > 0 || !summary.definition.is_empty() {
+            out.send(PastLine::Collection(summary)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// What differs beside the documents.
+pub(super) fn redefined(old: Option<&Collection>, new: Option<&Collection>) -> Vec<String> {
+    let (old, new) = match (old, new) {
+        (Some(old), Some(new)) => (old, new),
+        (None, _) => return vec!["created".to_owned()],
+        (_, None) => return vec!["dropped".to_owned()],
+    };
+    let indexes = |of: &Collection| of.indexes().iter().map(|spec| spec.to_vec()).collect::<BTreeSet<_>>();
+    let aspects = [
+        ("replaced", old.uuid() != new.uuid()),
+        ("options", old.options() != new.options()),
+        ("indexes", indexes(old) != indexes(new)),
+    ];
+    let differing = aspects.into_iter().filter(|(_, differs)| *differs);
+    differing.map(|(aspect, _)| aspect.to_owned()).collect()
+}

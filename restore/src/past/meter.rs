@@ -1,0 +1,98 @@
+//! Counts the bytes that one request reads from the backup.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use headwater_model::{BlockId, limits};
+use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// Blocks that are kept, so that lookups of nearby keys do not count them again: the paths through eight layers of four
+/// levels.
+const RECENT_BLOCKS: usize = 32;
+
+/// A count of bytes with a limit.
+pub struct Meter {
+    read: AtomicU64,
+    most: u64,
+    exceeded: Notify,
+}
+
+impl Meter {
+    /// A meter that allows `most` bytes.
+    pub fn new(most: u64) -> Arc<Meter> {
+        Arc::new(Meter {
+            read: AtomicU64::new(0),
+            most,
+            exceeded: Notify::new(),
+        })
+    }
+
+    /// Counts bytes. It yields, so that a request can be stopped even while all its blocks come from a cache.
+    pub async fn add(&self, bytes: u64) {
+        if self.read.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
+            self.exceeded.notify_one();
+        }
+        tokio::task::yield_now().await;
+    }
+
+    /// The bytes so far.
+    pub fn read(&self) -> u64 {
+        self.read.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the limit is exceeded, and returns it.
+    pub async fn exceeded(&self) -> u64 {
+        self.exceeded.notified().await;
+        self.most
+    }
+
+    /// A blockstore whose reads are counted.
+    pub fn counting(self: &Arc<Self>, blocks: Arc<dyn Blocks>) -> Arc<dyn Blocks> {
+        Arc::new(Counted {
+            blocks,
+            meter: self.clone(),
+            recent: Mutex::default(),
+        })
+    }
+}
+
+struct Counted {
+    blocks: Arc<dyn Blocks>,
+    meter: Arc<Meter>,
+    recent: Mutex<VecDeque<(BlockId, Bytes)>>,
+}
+
+#[async_trait]
+impl Blocks for Counted {
+    async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
+        self.blocks.put(raw).await
+    }
+
+    async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        if let Some((_, block)) = self.recent.lock().iter().find(|(known, _)| *known == id) {
+            return Ok(block.clone());
+        }
+        let block = self.blocks.get(id).await?;
+        self.meter.add(block.len() as u64).await;
+        if block.len() <= limits::LEAF_MAX_BYTES {
+            let mut recent = self.recent.lock();
+            recent.push_front((id, block.clone()));
+            recent.truncate(RECENT_BLOCKS);
+        }
+        Ok(block)
+    }
+
+    fn contains(&self, id: BlockId) -> bool {
+        self.blocks.contains(id)
+    }
+
+    async fn flush(&self) -> Result<(), StoreError> {
+        self.blocks.flush().await
+    }
+}

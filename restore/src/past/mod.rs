@@ -1,0 +1,65 @@
+//! Reads the past of a deployment without restoring it.
+//!
+//! * [`dataset`]: a deployment at one instant, as its routers show it; [`query`] searches it, [`diff`] compares two.
+//! * [`rewind`]: writes the differences back to the source.
+//! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
+//! * [`bursts`] and [`versions`]: what users see of those changes (pure).
+//! * [`meter`]: counts what a request reads.
+//!
+//! Every error here ends a user's request and is never retried, so errors are [`Refusal`]s.
+
+pub mod bursts;
+pub mod dataset;
+pub mod diff;
+mod json;
+pub mod meter;
+pub mod query;
+pub mod replay;
+pub mod rewind;
+pub mod stretches;
+pub mod versions;
+
+use headwater_head::HeadError;
+use headwater_model::{Namespace, limits, readable};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
+use tokio::sync::mpsc;
+
+/// Takes the lines of an answer.
+pub struct Lines(pub mpsc::Sender<PastLine>);
+
+impl Lines {
+    /// Sends a line; waits while the reader is behind.
+    pub async fn send(&self, line: PastLine) -> Result<(), Refusal> {
+        let sent = self.0.send(line).await;
+        sent.map_err(|_| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
+    }
+
+    /// Sends a remark.
+    pub async fn remark(&self, text: String) -> Result<(), Refusal> {
+        self.send(PastLine::Remark(text)).await
+    }
+}
+
+/// Parses the name of one collection.
+pub fn namespace(text: &str) -> Result<Namespace, Refusal> {
+    Namespace::parse(text).ok_or_else(|| Refusal::invalid(format!("{text:?} names no collection; write db.collection")))
+}
+
+fn unreadable(error: HeadError) -> Refusal {
+    match error {
+        HeadError::Store(error) => error.into(),
+        other => Refusal::internal(other),
+    }
+}
+
+/// Refuses a request that holds too much in memory.
+fn check_memory(bytes: usize, what: &str, cure: &str) -> Result<(), Refusal> {
+    if bytes <= limits::PAST_MEMORY_MAX_BYTES {
+        return Ok(());
+    }
+    let most = readable::bytes(limits::PAST_MEMORY_MAX_BYTES as u64);
+    Err(Refusal::invalid(format!(
+        "{what} need more than {most} of memory; {cure}"
+    )))
+}

@@ -1,0 +1,255 @@
+//! The changes in a stretch of oplog, one by one, as users made them: transactions when they commit, collections by the
+//! names that they had then, and nothing that a migration between shards wrote.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_head::{Collection, Head};
+use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
+use headwater_oplog::effect::Effect;
+use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::interpret::Interpreter;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::Operation;
+use headwater_store::oplog_store::{OplogReader, OplogStore};
+
+use super::meter::Meter;
+use super::unreadable;
+use crate::materialize::{PointInTimeData, limit_memtable};
+use crate::naming::Namespaces;
+
+/// The documents whose contents a replay follows. It follows them in every collection, since any may be renamed to a
+/// name that is searched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Follow {
+    /// None: events have no documents.
+    Nothing,
+    /// Those with this key; changes of other documents are no events.
+    Key(DocumentKey),
+    /// All documents.
+    Everything,
+}
+
+/// What a replay looks for.
+#[derive(Clone, Debug)]
+pub struct Interest {
+    /// The collections.
+    pub namespaces: Namespaces,
+    /// The operations; empty for all.
+    pub operations: Vec<Operation>,
+    /// The documents.
+    pub follow: Follow,
+}
+
+/// One change.
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// The first instant that shows it.
+    pub at: Ts,
+    /// Its kind.
+    pub operation: Operation,
+    /// Its collection.
+    pub namespace: Namespace,
+    /// The new name, after a rename.
+    pub renamed_to: Option<Namespace>,
+    /// The document before, if it is followed.
+    pub before: Option<Bytes>,
+    /// The document afterwards, if it is followed.
+    pub after: Option<Bytes>,
+}
+
+/// A replay of one replica set.
+pub struct Replay<'a> {
+    interest: &'a Interest,
+    meter: &'a Meter,
+    head: Head,
+    interpreter: Interpreter,
+    reader: OplogReader,
+    until: Ts,
+    /// The entries of the current slice that are not read yet.
+    unread: Bytes,
+    /// The current entry.
+    position: Optime,
+    /// The instant that shows the current entry; `None` if a migration wrote it.
+    visible_at: Option<Ts>,
+    /// The effects of the current entry that are not applied yet.
+    effects: VecDeque<Effect>,
+}
+
+impl<'a> Replay<'a> {
+    /// Replays the entries after `start`, which must have all documents unless none are followed.
+    pub fn new(
+        start: PointInTimeData,
+        oplog: &Arc<OplogStore>,
+        until: Ts,
+        interest: &'a Interest,
+        meter: &'a Meter,
+    ) -> Self {
+        let head = start.into_head();
+        Replay {
+            interest,
+            meter,
+            interpreter: head.interpreter(),
+            reader: oplog.read(head.applied()),
+            until,
+            unread: Bytes::new(),
+            position: head.applied(),
+            visible_at: None,
+            effects: VecDeque::new(),
+            head,
+        }
+    }
+
+    /// The next change of interest.
+    pub async fn next(&mut self) -> Result<Option<Event>, Refusal> {
+        loop {
+            tokio::task::coop::consume_budget().await;
+            while let Some(effect) = self.effects.pop_front() {
+                if let Some(event) = self.apply(effect).await? {
+                    return Ok(Some(event));
+                }
+            }
+            if self.position.ts >= self.until {
+                return Ok(None);
+            }
+            match self.unread.is_empty() {
+                true => self.read_slice().await?,
+                false => self.read_entry()?,
+            }
+        }
+    }
+
+    /// A document that is followed, as the last event left it.
+    pub async fn document(&mut self, name: &Namespace, key: &DocumentKey) -> Result<Option<Bytes>, Refusal> {
+        let found = self.head.collections().find(|found| found.namespace() == name);
+        match found.map(Collection::uuid) {
+            Some(uuid) => self.get(uuid, Some(key)).await,
+            None => Ok(None),
+        }
+    }
+
+    async fn get(&mut self, uuid: CollectionUuid, key: Option<&DocumentKey>) -> Result<Option<Bytes>, Refusal> {
+        let Some(key) = key else { return Ok(None) };
+        self.head.get(uuid, key).await.map_err(unreadable)
+    }
+
+    async fn read_slice(&mut self) -> Result<(), Refusal> {
+        limit_memtable(&mut self.head).await.map_err(unreadable)?;
+        let Some(slice) = self.reader.next().await? else {
+            let (tip, until) = (self.position.ts, self.until);
+            return Err(Refusal::internal(format!(
+                "the stored oplog ends at {tip}, before {until}"
+            )));
+        };
+        self.meter.add(slice.payload.len() as u64).await;
+        self.unread = slice.payload;
+        Ok(())
+    }
+
+    fn read_entry(&mut self) -> Result<(), Refusal> {
+        let length = raw::split_document(&self.unread).map_err(Refusal::internal)?.0.len();
+        let bytes = self.unread.split_to(length);
+        let entry = Entry::read(&bytes).map_err(Refusal::internal)?;
+        // The first slice may begin before the start, and the last one may end after `until`.
+        if entry.position.ts <= self.position.ts {
+            return Ok(());
+        }
+        self.position = entry.position;
+        if entry.position.ts > self.until {
+            return Ok(());
+        }
+        self.visible_at = (!entry.from_migrate).then(|| commit_time(&entry).unwrap_or(entry.position.ts));
+        let mut effects = Vec::new();
+        self.interpreter
+            .interpret(&bytes, &mut effects)
+            .map_err(Refusal::internal)?;
+        for effect in effects {
+            // A collection that a rename replaces is lost like a dropped one.
+            if let Effect::Rename {
+                collection,
+                drop_target: Some(target),
+                ..
+            } = &effect
+                && target != collection
+            {
+                self.effects.push_back(Effect::Drop { collection: *target });
+            }
+            self.effects.push_back(effect);
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, Refusal> {
+        let (operation, uuid, key) = classify(&effect);
+        match (&self.interest.follow, key) {
+            (Follow::Nothing, Some(_)) => return Ok(self.event(operation, uuid, &effect)),
+            (Follow::Key(wanted), Some(key)) if key != wanted => return Ok(None),
+            _ => {}
+        }
+        let event = self.event(operation, uuid, &effect);
+        let key = key.filter(|_| event.is_some()).cloned();
+        let before = self.get(uuid, key.as_ref()).await?;
+        self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
+        let after = self.get(uuid, key.as_ref()).await?;
+        Ok(event.map(|event| Event { before, after, ..event }))
+    }
+
+    /// The event of an effect that is not applied yet, if it is of interest.
+    fn event(&self, operation: Operation, uuid: CollectionUuid, effect: &Effect) -> Option<Event> {
+        let (
+            at,
+            Interest {
+                namespaces, operations, ..
+            },
+        ) = (self.visible_at?, self.interest);
+        let (namespace, renamed_to) = match effect {
+            Effect::Create { namespace, .. } => (namespace, None),
+            Effect::Rename { to, .. } => (self.head.collection(uuid)?.namespace(), Some(to)),
+            _ => (self.head.collection(uuid)?.namespace(), None),
+        };
+        let is_wanted = (operations.is_empty() || operations.contains(&operation))
+            && (namespaces.contains(namespace) || renamed_to.is_some_and(|to| namespaces.contains(to)));
+        is_wanted.then(|| Event {
+            at,
+            operation,
+            namespace: namespace.clone(),
+            renamed_to: renamed_to.cloned(),
+            before: None,
+            after: None,
+        })
+    }
+}
+
+/// The time at which a transaction over several shards commits on all of them. Its entries come later.
+fn commit_time(entry: &Entry<'_>) -> Option<Ts> {
+    if entry.op != Op::Command || entry.command().ok()?.name != b"commitTransaction" {
+        return None;
+    }
+    raw::find(entry.o, "commitTimestamp").ok()??.timestamp().map(Ts)
+}
+
+fn classify(effect: &Effect) -> (Operation, CollectionUuid, Option<&DocumentKey>) {
+    match effect {
+        Effect::Put {
+            collection,
+            key,
+            inserted: true,
+            ..
+        } => (Operation::Insert, *collection, Some(key)),
+        Effect::Put { collection, key, .. } | Effect::Change { collection, key, .. } => {
+            (Operation::Update, *collection, Some(key))
+        }
+        Effect::Delete { collection, key, .. } => (Operation::Delete, *collection, Some(key)),
+        Effect::Create { collection, .. } => (Operation::Create, *collection, None),
+        Effect::Drop { collection } | Effect::Clear { collection } => (Operation::Drop, *collection, None),
+        Effect::Rename { collection, .. } => (Operation::Rename, *collection, None),
+        Effect::CreateIndexes { collection, .. } => (Operation::CreateIndex, *collection, None),
+        Effect::DropIndex { collection, .. } => (Operation::DropIndex, *collection, None),
+        Effect::CollMod { collection, .. } | Effect::ConvertSeries { collection, .. } => {
+            (Operation::Modify, *collection, None)
+        }
+    }
+}
