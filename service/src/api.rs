@@ -11,6 +11,7 @@ mod deployments;
 mod holds;
 mod keys;
 mod maintenance;
+mod past;
 mod restores;
 mod snapshots;
 
@@ -25,6 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         holds::endpoints(),
         maintenance::endpoints(),
         restores::endpoints(),
+        past::endpoints(),
         alerts::endpoints(),
         cluster::endpoints(),
         keys::endpoints(),

@@ -32,11 +32,16 @@ impl Output for Archive {
     }
 
     fn into_response(self) -> HttpResponse {
-        HttpResponse::Ok()
-            .content_type("application/octet-stream")
-            .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-            .streaming(pieces(self.0))
+        streamed("application/octet-stream", self.0)
     }
+}
+
+/// An answer whose body is a stream.
+pub(crate) fn streamed(media_type: &'static str, stream: ArchiveStream) -> HttpResponse {
+    HttpResponse::Ok()
+        .content_type(media_type)
+        .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+        .streaming(pieces(stream))
 }
 
 fn pieces(archive: ArchiveStream) -> impl Stream<Item = Result<Bytes, Interrupted>> {

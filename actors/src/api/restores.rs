@@ -132,12 +132,17 @@ impl Backup {
                 _ => Ok(None),
             };
         };
+        self.members_to_read(names).await.map(Some)
+    }
+
+    pub(super) async fn members_to_read(&self, names: Names) -> Result<Members, Refusal> {
+        let state = self.node.ctx.control.state();
         let mut opened = BTreeMap::new();
         for id in names.stored(&state) {
             let set = self.to_read(&id).await?;
             opened.insert(id, set);
         }
-        names.members(opened).map(Some)
+        names.members(opened)
     }
 
     pub(crate) async fn set_for_restore(
@@ -145,7 +150,16 @@ impl Backup {
         name: &DeploymentName,
         request: &RestoreRequest,
     ) -> Result<Arc<ReplicaSetContext>, Refusal> {
-        let id = match &request.replica_set {
+        self.member_to_read(name, request.replica_set.as_deref()).await
+    }
+
+    /// The named replica set of a deployment, or its only one.
+    pub(super) async fn member_to_read(
+        &self,
+        name: &DeploymentName,
+        member: Option<&str>,
+    ) -> Result<Arc<ReplicaSetContext>, Refusal> {
+        let id = match member {
             None => self.only_set(name)?,
             Some(set) => {
                 let id = ReplicaSetId::new(name.clone(), set);

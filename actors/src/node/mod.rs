@@ -77,6 +77,8 @@ pub struct Node {
     pub(crate) open_checkpoints: Mutex<OpenCheckpoints>,
     /// The connection strings that agents try while this node is the leader.
     pub(crate) trials: Trials,
+    /// The places for requests that read the past.
+    pub(crate) past_reads: Arc<tokio::sync::Semaphore>,
     arbiters: Vec<Arbiter>,
     running: Mutex<BTreeMap<ReplicaSetId, Running>>,
     agents: Mutex<BTreeMap<String, KnownAgent>>,

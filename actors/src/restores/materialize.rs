@@ -23,6 +23,17 @@ pub async fn materialize(
     scratch: Arc<dyn Blocks>,
     extent: Extent,
 ) -> Result<PointInTimeData, Refusal> {
+    materialize_from(set, plan, blocks(set), scratch, extent).await
+}
+
+/// Like [`materialize`], and reads the blocks of the replica set through `repository`.
+pub(super) async fn materialize_from(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    repository: Arc<dyn Blocks>,
+    scratch: Arc<dyn Blocks>,
+    extent: Extent,
+) -> Result<PointInTimeData, Refusal> {
     let image = image(set, &plan.base).await?;
     let state = set.ctx.control.state();
     // The image of a checkpoint was written after all of its transactions were decided.
@@ -48,7 +59,7 @@ pub async fn materialize(
         prepared,
         extent,
     };
-    let made = headwater_restore::materialize::materialize(blocks(set), scratch, instant);
+    let made = headwater_restore::materialize::materialize(repository, scratch, instant);
     let made = made.await.map_err(materialize_refusal)?;
     // A snapshot of one member whose oplog is gone shows what is known. A requested instant must be exact, so undecided
     // transactions are refused.

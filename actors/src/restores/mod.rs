@@ -9,6 +9,7 @@
 //! - [`mod@target`]: checks the target server before the restore.
 //! - [`mod@outlines`]: names, definitions and counts at an instant, cached for a while.
 //! - [`mod@refusals`]: explains to users why an instant cannot be restored.
+//! - [`mod@past`]: reads an instant or the oplog without a restore.
 
 mod archive;
 mod inventory;
@@ -16,6 +17,7 @@ mod kept;
 mod materialize;
 mod open;
 mod outlines;
+pub mod past;
 mod plan;
 mod refusals;
 mod request;

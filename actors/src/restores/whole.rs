@@ -100,7 +100,7 @@ impl Members {
         names.members(opened)
     }
 
-    fn shard(&self, name: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
+    pub(super) fn shard(&self, name: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
         self.shards.get(name).ok_or_else(|| {
             refused(format!(
                 "shard {name} was in the cluster then, and there is no backup of it; choose an instant from `headwater timeline`"
@@ -252,7 +252,7 @@ fn check_targets(routing: &Routing, config: &str, targets: &BTreeMap<String, Str
 }
 
 /// Translates an instant into the one snapshot or cluster time that all members are restored to.
-async fn cluster_time(members: &Members, at: &At) -> Result<At, Refusal> {
+pub(super) async fn cluster_time(members: &Members, at: &At) -> Result<At, Refusal> {
     match at {
         At::Snapshot(_) | At::Position(_) => Ok(at.clone()),
         At::WallClock(_) => {

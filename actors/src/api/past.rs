@@ -1,0 +1,77 @@
+//! Requests that read the past. Each is checked before its answer begins; later errors end the answer's stream.
+
+use headwater_model::DeploymentName;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::{ChangesRequest, DiffRequest, QueryRequest, ReadOptions, VersionsRequest};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::query::Query;
+use headwater_restore::past::{diff, namespace, versions};
+
+use crate::api::backup::Backup;
+use crate::base::archive::ArchiveStream;
+use crate::restores::Names;
+use crate::restores::past::answer::answer;
+use crate::restores::past::reading::Subject;
+
+impl Backup {
+    /// Finds documents at an instant.
+    pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, Refusal> {
+        let (at, options) = (request.at.clone(), request.options.clone());
+        let query = Query::new(request)?;
+        let subject = self.subject(name, &options).await?;
+        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
+            let dataset = reading.open(&at, &Namespaces::One(query.namespace.clone())).await?;
+            query.run(&dataset, &out).await
+        })
+        .await
+    }
+
+    /// Searches the oplog for bursts of changes.
+    pub async fn changes(&self, name: &DeploymentName, request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
+        let (bursts, interest) = Bursts::new(&request)?;
+        let options = request.options.clone();
+        let subject = self.subject(name, &options).await?;
+        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
+            reading.changes(&request, bursts, &interest, &out).await
+        })
+        .await
+    }
+
+    /// Lists the versions of a document.
+    pub async fn versions(&self, name: &DeploymentName, request: VersionsRequest) -> Result<ArchiveStream, Refusal> {
+        let (collection, key) = (namespace(&request.namespace)?, versions::key(&request.id)?);
+        let options = request.options.clone();
+        let subject = self.subject(name, &options).await?;
+        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
+            reading.versions(&request, &collection, &key, &out).await
+        })
+        .await
+    }
+
+    /// Compares two instants.
+    pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, Refusal> {
+        let names = Namespaces::parse(&request.namespaces).map_err(Refusal::invalid)?;
+        let subject = self.subject(name, &request.options).await?;
+        answer(
+            &self.node.past_reads,
+            subject,
+            &request.options,
+            |reading, out| async move {
+                let from = reading.open(&request.from, &names).await?;
+                let to = reading.open(&request.to, &names).await?;
+                diff::run(&names, &from, &to, request.show, &out).await
+            },
+        )
+        .await
+    }
+
+    pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {
+        self.known(name)?;
+        let member = options.replica_set.as_deref();
+        match Names::of(&self.node.ctx.control.state(), name).filter(|_| member.is_none()) {
+            Some(names) => self.members_to_read(names).await.map(Subject::Cluster),
+            None => self.member_to_read(name, member).await.map(Subject::Set),
+        }
+    }
+}

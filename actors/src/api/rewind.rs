@@ -1,0 +1,114 @@
+//! Rewinds a collection at the source. The order: the backup has caught up → plan → snapshot complete → first write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_model::{DeploymentName, Namespace, ReplicaSetId, SnapshotId, Ts, limits};
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{PastLine, RewindRequest};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::past::rewind::{LiveCollection, Rewind};
+use headwater_restore::past::{Lines, namespace};
+use tokio::time::{Instant, sleep};
+
+use crate::api::backup::Backup;
+use crate::base::archive::ArchiveStream;
+use crate::replica_set::ReplicaSetContext;
+use crate::restores::Names;
+use crate::restores::past::answer::answer;
+use crate::restores::past::reading::{Reading, latest};
+
+/// Pause between two looks at the backup: about the time that a write takes to reach it.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Backup {
+    /// Plans a rewind, and carries it out unless it is a dry run.
+    pub async fn rewind(&self, name: &DeploymentName, request: RewindRequest) -> Result<ArchiveStream, Refusal> {
+        let collection = namespace(&request.namespace)?;
+        if !request.only.iter().all(|operation| operation.is_of_document()) {
+            return Err(Refusal::invalid("a rewind undoes only insert, update and delete"));
+        }
+        if Names::of(&self.node.ctx.control.state(), name).is_some() {
+            let message = format!(
+                "{name} is a sharded cluster, which cannot be rewound; `headwater diff --show` prints the documents, and \
+                 `headwater restore --ns-include` restores the collection"
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let options = request.options.clone();
+        let subject = self.subject(name, &options).await?;
+        let (backup, id) = (self.clone(), subject.anchor().id.clone());
+        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
+            backup.run_rewind(&id, collection, request, &reading, &out).await
+        })
+        .await
+    }
+
+    async fn run_rewind(
+        &self,
+        id: &ReplicaSetId,
+        namespace: Namespace,
+        request: RewindRequest,
+        reading: &Reading,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        let live = LiveCollection::new(&request.uri, namespace.clone()).await?;
+        let uuid = live.uuid().await?;
+        let set = self.caught_up(id, live.last_write().await?).await?;
+        let names = Namespaces::One(namespace.clone());
+        let rewind = Rewind {
+            namespace,
+            wanted: reading.open_set(&set, &request.to, &names).await?,
+            keep_newer: match &request.keep_newer {
+                Some(at) => Some(reading.open_set(&set, at, &names).await?),
+                None => None,
+            },
+            present: reading.open_set(&set, &At::Latest, &names).await?,
+            only: request.only,
+        };
+        for remark in rewind.check(uuid).await? {
+            out.remark(remark).await?;
+        }
+        out.send(PastLine::From(rewind.present.at.into())).await?;
+        out.send(PastLine::To(rewind.wanted.at.into())).await?;
+        let mut view = rewind.plan().await?;
+        out.send(PastLine::Rewind(view.clone())).await?;
+        if request.dry_run || view.insert + view.replace + view.delete == 0 {
+            return Ok(());
+        }
+        view.snapshot = Some(self.complete_snapshot(id.deployment()).await?.to_string());
+        out.send(PastLine::Rewind(view.clone())).await?;
+        rewind.write(&live, view, out).await
+    }
+
+    /// The replica set, once its backup has reached a position. It is opened again for each look, because a daemon that
+    /// does not own it sees the stores only as they were when it opened them.
+    async fn caught_up(&self, id: &ReplicaSetId, position: Ts) -> Result<Arc<ReplicaSetContext>, Refusal> {
+        let deadline = Instant::now() + Duration::from_secs(limits::REWIND_CATCH_UP_SECONDS);
+        loop {
+            let set = self.to_read(id).await?;
+            let stored = latest(&set).await?;
+            if stored >= position {
+                return Ok(set);
+            }
+            if Instant::now() > deadline {
+                let message = format!(
+                    "the backup ends at {stored}, before the last write at the source ({position}), so the differences are \
+                     not known; see `headwater status`"
+                );
+                return Err(Refusal::new(RefusalKind::Unavailable, message));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn complete_snapshot(&self, name: &DeploymentName) -> Result<SnapshotId, Refusal> {
+        let mut snapshot = self.take_snapshot(name).await?;
+        while !snapshot.complete {
+            sleep(POLL_INTERVAL).await;
+            snapshot = self.snapshot(name, &snapshot.id).await?;
+        }
+        Ok(snapshot.id)
+    }
+}

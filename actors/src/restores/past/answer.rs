@@ -1,0 +1,129 @@
+//! Runs a request within its limits, and streams its answer as lines of JSON.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_model::{limits, readable};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{PastLine, ReadOptions};
+use headwater_restore::past::Lines;
+use headwater_restore::past::meter::Meter;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::reading::{Reading, Subject};
+use crate::base::archive::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
+use crate::replica_set::scratch::{remove_scratch, scratch};
+
+/// Lines, and chunks, that wait for a slow reader. They are few, since each can hold a document of 16 MiB.
+const WAITING: usize = 2;
+/// Lines are sent together once they have this many bytes, to save system calls.
+const CHUNK_BYTES: usize = 64 << 10;
+/// How often progress is sent. Only a write shows that the reader has gone, so this also bounds the work done in vain.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after the time limit the last lines wait, so that a slow reader still learns why its answer ends.
+const LAST_LINES_WITHIN: Duration = Duration::from_secs(60);
+
+/// Starts `work` in a task, which holds one of the daemon's `places` until it ends.
+pub async fn answer<F>(
+    places: &Arc<Semaphore>,
+    subject: Subject,
+    options: &ReadOptions,
+    work: impl FnOnce(Arc<Reading>, Lines) -> F,
+) -> Result<ArchiveStream, Refusal>
+where
+    F: Future<Output = Result<(), Refusal>> + Send + 'static,
+{
+    let seconds = options.max_seconds.unwrap_or(limits::PAST_DEFAULT_SECONDS);
+    if !(1..=limits::PAST_MAX_SECONDS).contains(&seconds) {
+        let most = readable::seconds(limits::PAST_MAX_SECONDS);
+        return Err(Refusal::invalid(format!(
+            "--max-time must be between a second and {most}"
+        )));
+    }
+    let place = places.clone().try_acquire_owned().map_err(|_| {
+        let message = format!(
+            "this daemon answers {} requests about the past already",
+            limits::PAST_READS_MAX
+        );
+        Refusal::new(RefusalKind::Unavailable, message)
+    })?;
+    let ctx = subject.anchor().ctx.clone();
+    // Restores are numbered from 1, so the highest bit keeps this folder apart from theirs.
+    let folder = ctx.host.entropy.number() | (1 << 63);
+    let scratch = scratch(subject.anchor(), folder).await?;
+    let meter = Meter::new(options.max_read_bytes.unwrap_or(limits::PAST_READ_DEFAULT_BYTES));
+    let reading = Arc::new(Reading::new(subject, scratch, meter.clone()));
+    let (sender, lines) = mpsc::channel(WAITING);
+    let work = Box::pin(work(reading.clone(), Lines(sender)));
+    let (writer, stream) = pipe(WAITING);
+    ctx.host.clone().spawn(async move {
+        let allowed = Duration::from_secs(seconds);
+        let working = async {
+            let outcome = within_limits(work, &meter, allowed)
+                .await
+                .map_err(|refusal| reading.explain(refusal));
+            drop((reading, place));
+            Ok(outcome)
+        };
+        let answering = async {
+            let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
+            append(
+                &mut rest,
+                &outcome.map_or_else(PastLine::Error, |()| PastLine::End(meter.read())),
+            );
+            writer.write(rest.into()).await?;
+            writer.finish().await
+        };
+        if timeout(allowed + LAST_LINES_WITHIN, answering).await != Ok(Ok(())) {
+            tracing::info!("a request about the past is stopped, because its reader has gone");
+        }
+        remove_scratch(&ctx, folder).await;
+    });
+    Ok(stream)
+}
+
+async fn within_limits(
+    work: impl Future<Output = Result<(), Refusal>>,
+    meter: &Meter,
+    allowed: Duration,
+) -> Result<(), Refusal> {
+    let (exceeded, option) = tokio::select! {
+        biased;
+        most = meter.exceeded() => (format!("read more than {}", readable::bytes(most)), "--max-read"),
+        () = sleep(allowed) => (format!("took more than {}", readable::seconds(allowed.as_secs())), "--max-time"),
+        outcome = work => return outcome,
+    };
+    Err(Refusal::invalid(format!(
+        "the request {exceeded}; narrow it, or raise {option}"
+    )))
+}
+
+/// Sends lines until the work has ended; returns those that are not sent yet.
+async fn forward(
+    mut lines: mpsc::Receiver<PastLine>,
+    meter: &Meter,
+    writer: &ArchiveWriter,
+) -> Result<Vec<u8>, ReaderClosed> {
+    let mut chunk = Vec::new();
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let line = tokio::select! {
+            biased;
+            _ = ticks.tick() => Some(PastLine::Progress(meter.read())),
+            line = lines.recv() => line,
+        };
+        let Some(line) = line else { return Ok(chunk) };
+        append(&mut chunk, &line);
+        if chunk.len() >= CHUNK_BYTES || matches!(line, PastLine::Progress(_) | PastLine::Rewind(_)) {
+            writer.write(std::mem::take(&mut chunk).into()).await?;
+        }
+    }
+}
+
+fn append(chunk: &mut Vec<u8>, line: &PastLine) {
+    // This cannot fail: a line has only strings and integers, and a vector takes every write.
+    _ = serde_json::to_writer(&mut *chunk, line);
+    chunk.push(b'\n');
+}

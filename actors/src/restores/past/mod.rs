@@ -1,0 +1,10 @@
+//! Requests that read the past. Unlike restores they are not in the control state: the daemon that was asked answers from
+//! the stores, and the work ends with the connection.
+//!
+//! - [`mod@answer`]: runs a request within its limits, and streams its lines.
+//! - [`mod@reading`]: opens a deployment at an instant.
+//! - [`mod@search`]: searches the oplog.
+
+pub mod answer;
+pub mod reading;
+pub mod search;

@@ -1,0 +1,150 @@
+//! Opens a deployment at an instant, with the images that a restore would choose.
+//!
+//! The control state does not keep these images for the reader: that would take two commands for each query. An image
+//! that expires meanwhile stays readable until a groom, and after that the request fails and says why.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_model::Ts;
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::materialize::{Extent, PointInTimeData};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::past::dataset::Dataset;
+use headwater_restore::past::meter::Meter;
+use headwater_restore::plan::{Base, Plan};
+use headwater_restore::routing::Routing;
+use headwater_store::blocks::Blocks;
+use parking_lot::Mutex;
+
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::blocks::blocks;
+use crate::restores::inventory::image_ref;
+use crate::restores::materialize::materialize_from;
+use crate::restores::plan::{oplog_of, plan_at};
+use crate::restores::whole::{Members, cluster_time};
+
+/// What a request reads.
+pub enum Subject {
+    /// One replica set.
+    Set(Arc<ReplicaSetContext>),
+    /// A sharded cluster as a whole.
+    Cluster(Members),
+}
+
+impl Subject {
+    /// The replica set, or the config servers.
+    pub fn anchor(&self) -> &Arc<ReplicaSetContext> {
+        match self {
+            Subject::Set(set) => set,
+            Subject::Cluster(members) => &members.config,
+        }
+    }
+
+    /// All replica sets, each once.
+    pub(super) fn sets(&self) -> Vec<&Arc<ReplicaSetContext>> {
+        let mut sets = vec![self.anchor()];
+        if let Subject::Cluster(members) = self {
+            sets.extend(members.shards.values().filter(|shard| shard.id != members.config.id));
+        }
+        sets
+    }
+}
+
+/// The newest instant of a replica set that can be read.
+pub async fn latest(set: &ReplicaSetContext) -> Result<Ts, Refusal> {
+    Ok(plan_at(set, &At::Latest).await?.until)
+}
+
+/// What one request reads with.
+pub struct Reading {
+    pub(super) subject: Subject,
+    pub(super) meter: Arc<Meter>,
+    scratch: Arc<dyn Blocks>,
+    opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
+}
+
+impl Reading {
+    pub(super) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>) -> Reading {
+        Reading {
+            subject,
+            meter,
+            scratch,
+            opened: Mutex::default(),
+        }
+    }
+
+    /// The subject at an instant, with the documents of some collections.
+    pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, Refusal> {
+        let members = match &self.subject {
+            Subject::Set(set) => return self.open_set(set, at, names).await,
+            Subject::Cluster(members) => members,
+        };
+        let at = cluster_time(members, at).await?;
+        let plan = plan_at(&members.config, &at).await?;
+        let config = self.materialize(&members.config, &plan, &Namespaces::Nothing).await?;
+        let routing = Routing::read(&config).await.map_err(Refusal::internal)?;
+        let mut shards = Vec::new();
+        for shard in routing.shards().keys() {
+            let set = members.shard(shard)?;
+            let plan = plan_at(set, &at).await?;
+            shards.push((shard.clone(), self.materialize(set, &plan, names).await?));
+        }
+        Ok(Dataset::of_cluster(plan.until, config, &routing, shards))
+    }
+
+    /// Like [`Reading::open`], for one replica set.
+    pub async fn open_set(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        at: &At,
+        names: &Namespaces,
+    ) -> Result<Dataset, Refusal> {
+        let plan = plan_at(set, at).await?;
+        Ok(Dataset::of_replica_set(
+            plan.until,
+            self.materialize(set, &plan, names).await?,
+        ))
+    }
+
+    /// Replays the oplog for the collections with these names: once, or twice if one got its name by a rename.
+    pub(super) async fn materialize(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        names: &Namespaces,
+    ) -> Result<PointInTimeData, Refusal> {
+        self.opened.lock().push((set.clone(), plan.base.clone()));
+        let first = self
+            .replay(set, plan, Extent::Named(names.clone(), BTreeSet::new()))
+            .await?;
+        let renamed = first.without_documents(names);
+        if renamed.is_empty() {
+            return Ok(first);
+        }
+        self.replay(set, plan, Extent::Named(names.clone(), renamed)).await
+    }
+
+    async fn replay(&self, set: &ReplicaSetContext, plan: &Plan, extent: Extent) -> Result<PointInTimeData, Refusal> {
+        let (_, oplog_bytes) = oplog_of(set, plan).await?;
+        self.meter.add(oplog_bytes).await;
+        let repository = self.meter.counting(blocks(set));
+        Box::pin(materialize_from(set, plan, repository, self.scratch.clone(), extent)).await
+    }
+
+    /// Adds the likely cause to an error of the stores, if an image has expired since it was opened.
+    pub(super) fn explain(&self, refusal: Refusal) -> Refusal {
+        let has_expired = || {
+            self.opened
+                .lock()
+                .iter()
+                .any(|(set, base)| image_ref(set, base).is_err())
+        };
+        if !matches!(refusal.kind, RefusalKind::Internal | RefusalKind::NotFound) || !has_expired() {
+            return refusal;
+        }
+        let message = format!("an image expired while it was read: {}", refusal.message);
+        Refusal::new(RefusalKind::Unavailable, message)
+    }
+}

@@ -1,0 +1,223 @@
+//! Searches the stored oplog: for bursts of changes, and for the versions of one document.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_model::{Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{ChangesRequest, Operation, PastLine, VersionsRequest};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::past::Lines;
+use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::replay::{Follow, Interest, Replay};
+use headwater_restore::past::stretches::{Stretch, stretches};
+use headwater_restore::past::versions::Versions;
+use headwater_restore::plan::restorable;
+
+use super::reading::{Reading, Subject};
+use crate::replica_set::ReplicaSetContext;
+use crate::restores::inventory::inventory;
+use crate::restores::plan::plan_at;
+
+/// How far back `changes` searches by default. Its cost grows with the oplog, and users look for a recent mistake.
+const RECENT_SECONDS: u32 = 3600;
+/// An idle server writes an empty entry at least this often.
+const IDLE_SECONDS: u32 = 20;
+
+/// The stretches of each replica set.
+type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
+
+impl Reading {
+    /// Sends the bursts that a request asks for.
+    pub async fn changes(
+        &self,
+        request: &ChangesRequest,
+        mut bursts: Bursts,
+        interest: &Interest,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        let window = self.window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS, out);
+        for (set, stretches) in window.await? {
+            for stretch in &stretches {
+                let Some(mut replay) = self.start_replay(set, stretch, interest).await? else {
+                    continue;
+                };
+                while let Some(event) = replay.next().await? {
+                    bursts.add(event)?;
+                }
+            }
+        }
+        let (found, left_out) = bursts.finish(request.limit.map_or(usize::MAX, |limit| limit as usize));
+        for burst in found {
+            out.send(PastLine::Burst(burst)).await?;
+        }
+        if left_out > 0 {
+            out.remark(format!(
+                "smaller bursts are left out: {left_out}; raise --limit to see them"
+            ))
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the versions of one document.
+    pub async fn versions(
+        &self,
+        request: &VersionsRequest,
+        name: &Namespace,
+        key: &DocumentKey,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        use Operation::{Delete, Drop, Insert, Rename, Update};
+        let interest = Interest {
+            namespaces: Namespaces::One(name.clone()),
+            operations: vec![Insert, Update, Delete, Drop, Rename],
+            follow: Follow::Key(key.clone()),
+        };
+        let window = self
+            .window(request.since.as_ref(), request.until.as_ref(), u32::MAX, out)
+            .await?;
+        let mut versions = Versions::default();
+        // Instants at which the whole deployment is read, because one shard cannot know whether it holds an orphan.
+        let mut looks = BTreeMap::new();
+        for (member, (set, stretches)) in window.iter().enumerate() {
+            for stretch in stretches {
+                looks.entry(stretch.start.until).or_insert(None);
+                let Some(mut replay) = self.start_replay(set, stretch, &interest).await? else {
+                    continue;
+                };
+                while let Some(event) = replay.next().await? {
+                    let document = match &self.subject {
+                        _ if event.operation.is_of_document() => event.after,
+                        Subject::Set(_) => replay.document(name, key).await?,
+                        Subject::Cluster(_) => {
+                            looks.insert(event.at, Some(event.operation));
+                            continue;
+                        }
+                    };
+                    versions.add(event.at, member, Some(event.operation), document.as_deref())?;
+                }
+            }
+        }
+        for (at, operation) in looks {
+            match self.open(&At::Position(at.into()), &interest.namespaces).await {
+                Ok(dataset) => {
+                    let document = dataset.by_key(name)?.get(key).await?.pop();
+                    versions.add(at, window.len(), operation, document.as_deref())?;
+                }
+                // The backups of the members begin at different instants, and only the last of them shows the cluster.
+                Err(refusal) if refusal.kind == RefusalKind::NotRestorable && operation.is_none() => {}
+                Err(refusal) if refusal.kind == RefusalKind::NotRestorable => {
+                    out.remark(format!(
+                        "a shard dropped or renamed {name} at {at}, where not every member can be read"
+                    ))
+                    .await?;
+                }
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        for version in versions.finish() {
+            out.send(PastLine::Version(version?)).await?;
+        }
+        Ok(())
+    }
+
+    /// `None` for a snapshot without oplog after it.
+    async fn start_replay<'a>(
+        &'a self,
+        set: &Arc<ReplicaSetContext>,
+        stretch: &Stretch,
+        interest: &'a Interest,
+    ) -> Result<Option<Replay<'a>>, Refusal> {
+        if stretch.until == stretch.start.until {
+            return Ok(None);
+        }
+        let names = match interest.follow {
+            Follow::Nothing => Namespaces::Nothing,
+            Follow::Key(_) | Follow::Everything => Namespaces::All,
+        };
+        let start = self.materialize(set, &stretch.start, &names).await?;
+        let oplog = set.stores(stretch.start.incarnation()).await?.oplog;
+        Ok(Some(Replay::new(start, &oplog, stretch.until, interest, &self.meter)))
+    }
+
+    /// Chooses what is searched, and reports it with its gaps. Without `since` the search covers the last `seconds`.
+    async fn window(
+        &self,
+        since: Option<&At>,
+        until: Option<&At>,
+        seconds: u32,
+        out: &Lines,
+    ) -> Result<Window<'_>, Refusal> {
+        let (mut stored, mut newest) = (Vec::new(), Ts::ZERO);
+        for set in self.subject.sets() {
+            let (bases, ranges, _) = inventory(set).await?;
+            newest = restorable(&bases, &ranges)
+                .iter()
+                .map(|range| range.to)
+                .fold(newest, Ts::max);
+            stored.push((set, bases, ranges));
+        }
+        let end = match until {
+            Some(at) => self.position(at, u32::MAX, newest).await?,
+            None => Ts::MAX,
+        };
+        let begin = match since {
+            Some(at) => self.position(at, 0, newest).await?,
+            None => Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0),
+        };
+        if begin > end {
+            return Err(Refusal::invalid("--since is later than --until; exchange them"));
+        }
+        let window: Window<'_> = stored
+            .into_iter()
+            .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
+            .collect();
+        for line in coverage(&window)? {
+            out.send(line).await?;
+        }
+        Ok(window)
+    }
+
+    /// An end of a search, which need not be restorable. A time gets `ordinal` as its place within the second.
+    async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, Refusal> {
+        Ok(match at {
+            At::Latest => newest,
+            At::Position(position) => (*position).into(),
+            At::WallClock(ms) => Ts::new((ms / 1000).clamp(0, u32::MAX.into()) as u32, ordinal),
+            At::Snapshot(_) => plan_at(self.subject.anchor(), at).await?.until,
+        })
+    }
+}
+
+/// The lines that say where a search begins and ends, and what it cannot see in between.
+fn coverage(window: &Window<'_>) -> Result<Vec<PastLine>, Refusal> {
+    let all = || window.iter().flat_map(|(_, stretches)| stretches);
+    let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
+    let Some((from, to)) = from.zip(to) else {
+        return Err(Refusal::new(
+            RefusalKind::NotRestorable,
+            "the backup has nothing between --since and --until",
+        ));
+    };
+    let mut lines = vec![PastLine::From(from.into()), PastLine::To(to.into())];
+    for (set, stretches) in window {
+        let mut bounds = vec![from];
+        bounds.extend(stretches.iter().flat_map(|one| [one.start.until, one.until]));
+        // The oplog of an idle member ends a little earlier than the others without lacking anything.
+        let is_behind = bounds
+            .last()
+            .is_some_and(|last| to.seconds() - last.seconds() > IDLE_SECONDS);
+        bounds.extend(is_behind.then_some(to));
+        let gaps: Vec<&[Ts]> = bounds.chunks_exact(2).filter(|gap| gap[0] < gap[1]).collect();
+        if let Some((first, last)) = gaps.first().zip(gaps.last()) {
+            lines.push(PastLine::Remark(format!(
+                "the oplog of {} is incomplete between {} and {}, so changes may be missing there; see `headwater timeline`",
+                set.id, first[0], last[1]
+            )));
+        }
+    }
+    Ok(lines)
+}

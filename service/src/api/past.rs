@@ -1,0 +1,84 @@
+//! Reading the past, and rewinding to it. The audit log names collections, but no filters or ids: those are users' data,
+//! and the control state is not encrypted.
+
+use actix_web::HttpResponse;
+use headwater_actors::ArchiveStream;
+use headwater_protocol::past::{ChangesRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
+use headwater_protocol::redact;
+
+use crate::access::Authorized;
+use crate::archive::streamed;
+use crate::audit::Details;
+use crate::endpoint::{Answer, Content, Endpoint, Output, post};
+use crate::permissions::Permission::Restore;
+
+#[rustfmt::skip]
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    vec![
+        post("/api/v1/deployments/{name}/query", Restore, "query", "Finds documents at a point in time. Each line of the answer is a `PastLine`.", query),
+        post("/api/v1/deployments/{name}/changes", Restore, "changes", "Searches the stored oplog for bursts of changes. Each line of the answer is a `PastLine`.", changes),
+        post("/api/v1/deployments/{name}/versions", Restore, "history", "Lists the versions of a document. Each line of the answer is a `PastLine`.", versions),
+        post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time. Each line of the answer is a `PastLine`.", diff),
+        post("/api/v1/deployments/{name}/rewind", Restore, "rewind", "Returns a collection at the source to an earlier state. Each line of the answer is a `PastLine`.", rewind),
+    ]
+}
+
+const JSON_LINES: &str = "application/x-ndjson";
+
+/// An answer with one JSON document in each line.
+struct Lines(ArchiveStream);
+
+impl Output for Lines {
+    fn content() -> Content {
+        Content::Bytes(JSON_LINES)
+    }
+
+    fn into_response(self) -> HttpResponse {
+        streamed(JSON_LINES, self.0)
+    }
+}
+
+fn audit(request: &Authorized, about: String) {
+    request.add_to_audit(Details {
+        about: Some(about),
+        ..Details::default()
+    });
+}
+
+fn audit_read(request: &Authorized, namespaces: &str) {
+    let namespaces = if namespaces.is_empty() {
+        "all collections"
+    } else {
+        namespaces
+    };
+    audit(request, format!("began to read {namespaces}"));
+}
+
+async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {
+    audit_read(&request, &body.namespace);
+    Ok(Lines(request.backup.query(&request.deployment()?, body).await?))
+}
+
+async fn changes(request: Authorized, body: ChangesRequest) -> Answer<Lines> {
+    audit_read(&request, &body.namespaces.join(", "));
+    Ok(Lines(request.backup.changes(&request.deployment()?, body).await?))
+}
+
+async fn versions(request: Authorized, body: VersionsRequest) -> Answer<Lines> {
+    audit_read(&request, &body.namespace);
+    Ok(Lines(request.backup.versions(&request.deployment()?, body).await?))
+}
+
+async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
+    audit_read(&request, &body.namespaces.join(", "));
+    Ok(Lines(request.backup.diff(&request.deployment()?, body).await?))
+}
+
+async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
+    let action = if body.dry_run { "a dry run for" } else { "to rewind" };
+    audit(
+        &request,
+        format!("began {action} {} on {}", body.namespace, redact::hosts(&body.uri)),
+    );
+    Ok(Lines(request.backup.rewind(&request.deployment()?, body).await?))
+}
