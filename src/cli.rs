@@ -18,6 +18,7 @@ mod interfaces;
 mod key;
 mod losses;
 mod options;
+mod past;
 mod preview;
 mod progress;
 mod quickstart;
@@ -141,6 +142,17 @@ enum Command {
     /// Former spelling of `verify restore`
     #[command(name = "proof", subcommand, hide = true)]
     RestoreVerification(verification::RestoreVerification),
+    /// Find documents as they were at a point in time
+    Query(past::query::Query),
+    /// Search the stored oplog for deletions, updates, drops and other changes
+    Changes(past::changes::Changes),
+    /// List every version of one document
+    #[command(name = "history")]
+    Versions(past::versions::Versions),
+    /// Compare two points in time
+    Diff(past::diff::Diff),
+    /// Undo changes of a collection at the source
+    Rewind(past::rewind::Rewind),
     /// Restore data to any point in time
     Restore(Box<restore::Restore>),
     /// List, follow and cancel restores
@@ -208,6 +220,9 @@ pub fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Outcome {
     let global = cli.global;
+    if global.output == Format::Csv && !matches!(cli.command, Command::Query(_)) {
+        return Err(Failure::new(Exit::Usage, "only `headwater query` prints CSV").help("use --output json"));
+    }
     // These commands write backups and keys, which only their owner may read. Files of other commands get the user's usual
     // permissions.
     let keeps = matches!(
@@ -238,6 +253,11 @@ fn run(cli: Cli) -> Outcome {
         Command::Verify(verify) => ask(global, verify, verify::Verify::run),
         Command::Check(check) => ask(global, check, check::Check::run),
         Command::RestoreVerification(verification) => ask(global, verification, verification::RestoreVerification::run),
+        Command::Query(query) => ask(global, query, past::query::Query::run),
+        Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
+        Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
+        Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
+        Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => ask(global, *restore, restore::Restore::run),
         Command::Key(key::Key::New { name }) => key::new(name, global.output),
         Command::Key(key) => ask(global, key, key::Key::run),

@@ -104,6 +104,11 @@ impl Client {
         self.send(Method::GET, path, None::<&()>).await
     }
 
+    /// Sends a POST request whose answer is a stream.
+    pub async fn post_stream<B: Serialize>(&self, path: &str, body: &B) -> Outcome<Response> {
+        self.send(Method::POST, path, Some(body)).await
+    }
+
     /// Whether the service at the first address is ready.
     pub async fn is_ready(&self) -> bool {
         let Some(service) = self.access.services.first() else {
@@ -149,10 +154,13 @@ impl Client {
 
 async fn read<T: DeserializeOwned>(response: Response) -> Outcome<T> {
     let body = response.bytes().await.map_err(|e| broken(&e))?;
-    serde_json::from_slice(&body).map_err(|e| {
-        let failure = Failure::new(Exit::Failed, format!("the service's answer cannot be read: {e}"));
-        failure.help("use the same version of headwater on both sides")
-    })
+    serde_json::from_slice(&body).map_err(|e| unreadable(&e))
+}
+
+/// The failure of an answer that is not the expected JSON.
+pub fn unreadable(e: &serde_json::Error) -> Failure {
+    let failure = Failure::new(Exit::Failed, format!("the service's answer cannot be read: {e}"));
+    failure.help("use the same version of headwater on both sides")
 }
 
 async fn refusal_of(response: Response) -> Failure {

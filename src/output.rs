@@ -16,13 +16,15 @@ pub enum Format {
     Table,
     /// One JSON document.
     Json,
+    /// Comma-separated values; for `query` only.
+    Csv,
 }
 
 impl Format {
     /// Prints a result in this form.
     pub fn print<T: Serialize>(self, result: &T, text: impl FnOnce(&T) -> String) -> Outcome {
         match self {
-            Format::Table => print(text(result).trim_end()),
+            Format::Table | Format::Csv => print(text(result).trim_end()),
             Format::Json => {
                 let json = serde_json::to_string_pretty(result);
                 print(&json.map_err(|e| Failure::new(Exit::Failed, e.to_string()))?)
@@ -33,7 +35,7 @@ impl Format {
     /// Prints a failure to standard error in this form.
     pub fn print_failure(self, failure: &Failure) {
         match self {
-            Format::Table => eprintln!("{failure}"),
+            Format::Table | Format::Csv => eprintln!("{failure}"),
             Format::Json => eprintln!("{}", failure.json()),
         }
     }
@@ -58,6 +60,12 @@ pub fn table(header: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
     }
     let mut lines: Vec<Vec<String>> = vec![header.iter().map(|h| h.to_uppercase()).collect()];
     lines.extend(rows);
+    aligned(&lines)
+}
+
+/// Formats lines in as many columns as the first one has.
+pub fn aligned(lines: &[Vec<String>]) -> String {
+    let columns = lines.first().map_or(0, Vec::len);
     let width = |column: usize| {
         lines
             .iter()
@@ -65,7 +73,7 @@ pub fn table(header: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
             .map(|cell: &String| cell.chars().count())
             .max()
     };
-    let widths: Vec<usize> = (0..header.len()).map(|column| width(column).unwrap_or(0)).collect();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     let laid = lines.iter().map(|line| {
         let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()

@@ -60,7 +60,7 @@ const OPTIONS: [(&str, Option<&str>, &str); 4] = [
     (
         "--output table|json",
         None,
-        "Output format. Results go to standard output, everything else to standard error; with json errors are documents as well",
+        "Output format; `query` also takes csv. Results go to standard output, everything else to standard error; with json errors are documents as well",
     ),
 ];
 

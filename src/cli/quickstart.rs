@@ -149,7 +149,7 @@ impl Quickstart {
         eprintln!("\nCtrl-C stops; the same command continues where it stopped.");
         match format {
             Format::Json => format.print(&set, |_| String::new()),
-            Format::Table => Ok(()),
+            Format::Table | Format::Csv => Ok(()),
         }
     }
 

@@ -1,0 +1,113 @@
+//! Receives the lines of an answer about the past. An answer without its last line is a failure.
+
+use std::collections::VecDeque;
+
+use headwater_protocol::admin::Position;
+use headwater_protocol::past::PastLine;
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use super::printable;
+use crate::cli::deployment_name::Named;
+use crate::client::{Client, broken};
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Format, bytes};
+use crate::restore_point::position_here;
+
+/// What an answer says beside its results.
+#[derive(Debug, Default, Serialize)]
+pub struct Facts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    pub remarks: Vec<String>,
+    pub bytes_read: u64,
+}
+
+impl Facts {
+    /// Prints instants and remarks to standard error; JSON has them in its result.
+    pub fn report(&self, format: Format) {
+        if format == Format::Json {
+            return;
+        }
+        for (name, position) in [("at", self.at), ("from", self.from), ("to", self.to)] {
+            if let Some(position) = position {
+                eprintln!("{name:4} {}", position_here(position));
+            }
+        }
+        for remark in &self.remarks {
+            eprintln!("warning: {}", printable(remark));
+        }
+    }
+}
+
+/// An answer that is arriving. Dropping it stops the work of the daemon.
+pub struct Answer {
+    pub facts: Facts,
+    response: reqwest::Response,
+    lines: VecDeque<Vec<u8>>,
+    /// The begin of a line whose end has not arrived.
+    partial: Vec<u8>,
+    /// Shown on a terminal until the first result.
+    spinner: ProgressBar,
+}
+
+impl Answer {
+    pub async fn ask(client: &Client, source: &Named, route: &str, request: &impl Serialize) -> Outcome<Answer> {
+        let path = format!("/api/v1/deployments/{}/{route}", source.deployment);
+        Ok(Answer {
+            facts: Facts::default(),
+            response: client.post_stream(&path, request).await?,
+            lines: VecDeque::new(),
+            partial: Vec::new(),
+            spinner: ProgressBar::new_spinner(),
+        })
+    }
+
+    /// The next result; `None` once, when the answer is complete.
+    pub async fn next(&mut self) -> Outcome<Option<PastLine>> {
+        let result = loop {
+            match self.line().await? {
+                PastLine::At(at) => self.facts.at = Some(at),
+                PastLine::From(from) => self.facts.from = Some(from),
+                PastLine::To(to) => self.facts.to = Some(to),
+                PastLine::Count(count) => self.facts.count = Some(count),
+                PastLine::Remark(remark) => self.facts.remarks.push(remark),
+                PastLine::Progress(read) => self.spinner.set_message(format!("{} read", bytes(read))),
+                PastLine::Error(refusal) => break Err(refusal.into()),
+                PastLine::End(read) => {
+                    self.facts.bytes_read = read;
+                    break Ok(None);
+                }
+                result => break Ok(Some(result)),
+            }
+        };
+        if !self.spinner.is_finished() {
+            self.spinner.finish_and_clear();
+        }
+        result
+    }
+
+    async fn line(&mut self) -> Outcome<PastLine> {
+        loop {
+            if let Some(line) = self.lines.pop_front() {
+                return serde_json::from_slice(&line).map_err(|e| crate::client::unreadable(&e));
+            }
+            let Some(chunk) = self.response.chunk().await.map_err(|e| broken(&e))? else {
+                return Err(Failure::new(Exit::Unreachable, "the answer is incomplete").help("run the command again"));
+            };
+            for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
+                self.partial.extend_from_slice(piece);
+                if piece.ends_with(b"\n") {
+                    self.lines.push_back(std::mem::take(&mut self.partial));
+                }
+            }
+        }
+    }
+}

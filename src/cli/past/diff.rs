@@ -1,0 +1,107 @@
+//! `headwater diff`: compares two points in time.
+
+use clap::Args;
+use headwater_protocol::admin::At;
+use headwater_protocol::past::{CollectionDiff, DiffRequest, DocumentDiff, PastLine};
+use serde_json::json;
+
+use super::answer::Answer;
+use super::listing::{Listing, with_documents};
+use super::{Limits, printable};
+use crate::cli::deployment_name::Named;
+use crate::cli::restore::instant;
+use crate::cli::{complete, snapshot_id};
+use crate::client::Client;
+use crate::failure::Outcome;
+use crate::output::{Format, print, table};
+
+/// Compare two points in time.
+#[derive(Clone, Debug, Args)]
+#[command(before_help = "Examples:
+  headwater diff shop --from -1h
+  headwater diff shop --from 15:20 --to 15:30 --ns shop.orders --show\n")]
+pub struct Diff {
+    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    #[arg(value_name = "NAME", add = complete::deployments())]
+    source: Option<Named>,
+    /// First point in time, as for `headwater restore`
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    from: At,
+    /// Second point in time
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(default_value = "latest")]
+    to: At,
+    /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
+    #[arg(long, value_name = "PATTERN")]
+    ns: Vec<String>,
+    /// Print the documents that differ
+    #[arg(long)]
+    show: bool,
+    #[command(flatten)]
+    limits: Limits,
+}
+
+impl Diff {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let source = Named::or_only(client, self.source).await?;
+        let request = DiffRequest {
+            namespaces: self.ns,
+            from: snapshot_id::of_instant(client, &source.deployment, self.from).await?,
+            to: snapshot_id::of_instant(client, &source.deployment, self.to).await?,
+            show: self.show,
+            options: self.limits.options(&source),
+        };
+        let mut answer = Answer::ask(client, &source, "diff", &request).await?;
+        let (mut listing, mut collections) = (Listing::new(format, "documents"), Vec::new());
+        while let Some(line) = answer.next().await? {
+            match line {
+                PastLine::Difference(difference) => listing.add(&shown(&difference, format))?,
+                PastLine::Collection(collection) => collections.push(collection),
+                _ => {}
+            }
+            if listing.is_closed {
+                return Ok(());
+            }
+        }
+        answer.facts.report(format);
+        if format != Format::Json {
+            return print(&text(&collections));
+        }
+        let mut rest = json!(answer.facts);
+        rest["collections"] = json!(collections);
+        listing.finish(&rest)
+    }
+}
+
+fn shown(difference: &DocumentDiff, format: Format) -> String {
+    let DocumentDiff {
+        namespace,
+        before,
+        after,
+    } = difference;
+    if format == Format::Json {
+        return with_documents(
+            &json!({ "namespace": namespace }),
+            &[("before", before), ("after", after)],
+        );
+    }
+    let sides = [('-', before), ('+', after)].into_iter();
+    let lines =
+        sides.filter_map(|(sign, document)| Some(printable(&format!("{sign} {namespace} {}", document.as_ref()?))));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn text(collections: &[CollectionDiff]) -> String {
+    let row = |one: &CollectionDiff| {
+        vec![
+            printable(&one.namespace),
+            one.added.to_string(),
+            one.removed.to_string(),
+            one.changed.to_string(),
+            one.definition.join(", "),
+        ]
+    };
+    let header = ["collection", "added", "removed", "changed", "definition"];
+    table(&header, collections.iter().map(row).collect(), "Nothing differs.")
+}

@@ -1,0 +1,80 @@
+//! The commands that read the past without a restore, and what they have in common.
+
+mod answer;
+pub mod changes;
+mod columns;
+pub mod diff;
+mod listing;
+pub mod query;
+pub mod rewind;
+pub mod versions;
+
+use clap::Args;
+use headwater_config::quantity;
+use headwater_protocol::admin::At;
+use headwater_protocol::past::ReadOptions;
+
+use crate::cli::deployment_name::Named;
+use crate::cli::snapshot_id;
+use crate::client::Client;
+use crate::failure::Outcome;
+
+/// The limits of a request.
+#[derive(Clone, Debug, Args)]
+struct Limits {
+    /// Fail after reading this much of the backup [default: 100GB]
+    #[arg(long, value_name = "SIZE", value_parser = quantity::bytes)]
+    max_read: Option<u64>,
+    /// Fail after this time [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = quantity::milliseconds)]
+    max_time: Option<u64>,
+}
+
+impl Limits {
+    fn options(&self, source: &Named) -> ReadOptions {
+        ReadOptions {
+            replica_set: source.member.clone(),
+            max_read_bytes: self.max_read,
+            max_seconds: self.max_time.map(|ms| ms.div_ceil(1000)),
+        }
+    }
+}
+
+/// An optional instant, with the whole id if it names a snapshot.
+async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
+    match at {
+        Some(at) => snapshot_id::of_instant(client, &source.deployment, at).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Text from the source without characters that a terminal would act on.
+fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() {
+            true => shown.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => shown.push(c),
+        }
+    }
+    shown
+}
+
+/// Text as one argument of a command that users paste into a shell.
+fn quoted(text: &str) -> String {
+    match text.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
+        true => text.to_owned(),
+        false => format!("'{}'", printable(text).replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_argument_and_cannot_steer_the_terminal() {
+        assert_eq!(quoted("shop.orders"), "shop.orders");
+        assert_eq!(quoted("shop.it's; a\n"), r"'shop.it'\''s; a\u000a'");
+    }
+}

@@ -1,0 +1,187 @@
+//! `headwater query`: finds documents as they were at a point in time.
+
+use clap::Args;
+use headwater_protocol::admin::At;
+use headwater_protocol::past::{PastLine, QueryRequest};
+use serde_json::json;
+
+use super::answer::Answer;
+use super::listing::Listing;
+use super::{Limits, columns, printable};
+use crate::cli::deployment_name::Named;
+use crate::cli::restore::instant;
+use crate::cli::{complete, snapshot_id};
+use crate::client::Client;
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Format, aligned, print};
+
+/// Documents in a table without `--limit`: about a screen.
+const TABLE_ROWS: u64 = 50;
+/// Characters of a cell in a table, so that one long value does not push the other columns off the screen.
+const CELL_WIDTH: usize = 60;
+/// The columns are taken from this many bytes of documents, which are held in memory until then.
+const PAGE_BYTES: usize = 16 << 20;
+
+/// Find documents as they were at a point in time.
+#[derive(Clone, Debug, Args)]
+#[command(
+    allow_missing_positional = true,
+    before_help = "Examples:
+  headwater query shop.orders --at 15:20 --filter '{customer: 7}'
+  headwater query production shop.orders --at -1h --sort '{total: -1}' --limit 10
+  headwater query shop.orders --at 'yesterday 15:00' --count
+  headwater query shop.orders --at -1h --output csv --fields _id,address.city > orders.csv\n"
+)]
+pub struct Query {
+    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    #[arg(value_name = "NAME", add = complete::deployments())]
+    source: Option<Named>,
+    /// Collection
+    #[arg(value_name = "DB.COLLECTION")]
+    namespace: String,
+    /// Point in time, as for `headwater restore`
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(default_value = "latest")]
+    at: At,
+    /// Filter, as in mongosh
+    #[arg(long, value_name = "DOCUMENT")]
+    filter: Option<String>,
+    /// Fields to return, such as '{total: 1}'
+    #[arg(long, value_name = "DOCUMENT")]
+    projection: Option<String>,
+    /// Order, such as '{total: -1}' [default: by _id]
+    #[arg(long, value_name = "DOCUMENT")]
+    sort: Option<String>,
+    /// How strings are compared [default: as in the collection]
+    #[arg(long, value_name = "DOCUMENT")]
+    collation: Option<String>,
+    /// At most this many documents [default: 50 in a table, else all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Print only the number of documents
+    #[arg(long, conflicts_with_all = ["projection", "sort", "fields"])]
+    count: bool,
+    /// Columns of a table or of --output csv [default: all fields]
+    #[arg(long, value_name = "PATH[,PATH]", value_delimiter = ',')]
+    fields: Vec<String>,
+    /// Print canonical Extended JSON, which keeps the types of numbers
+    #[arg(long)]
+    canonical: bool,
+    #[command(flatten)]
+    limits: Limits,
+}
+
+impl Query {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        if format == Format::Json && !self.fields.is_empty() {
+            return Err(Failure::new(Exit::Usage, "JSON has no columns for --fields").help("use --projection"));
+        }
+        let source = Named::or_only(client, self.source).await?;
+        let screen = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
+        let request = QueryRequest {
+            namespace: self.namespace,
+            at: snapshot_id::of_instant(client, &source.deployment, self.at).await?,
+            filter: self.filter,
+            projection: self.projection,
+            sort: self.sort,
+            collation: self.collation,
+            limit: self.limit.or(screen),
+            count: self.count,
+            canonical: self.canonical,
+            options: self.limits.options(&source),
+        };
+        let mut answer = Answer::ask(client, &source, "query", &request).await?;
+        let mut pages = Pages {
+            format,
+            listing: Listing::new(format, "documents"),
+            are_columns_given: !self.fields.is_empty(),
+            columns: self.fields,
+            documents: Vec::new(),
+            bytes: 0,
+        };
+        while let Some(line) = answer.next().await? {
+            let PastLine::Document(document) = line else { continue };
+            pages.add(document)?;
+            if pages.listing.is_closed {
+                return Ok(());
+            }
+        }
+        let count = answer.facts.count.unwrap_or_default();
+        match format {
+            _ if self.count => format.print(&answer.facts, |_| count.to_string())?,
+            Format::Json => pages.listing.finish(&json!(answer.facts))?,
+            Format::Table if count == 0 => print("No document matches.")?,
+            Format::Table | Format::Csv => pages.print()?,
+        }
+        if screen == Some(count) {
+            answer.facts.remarks.push(format!(
+                "a table ends after {count} documents; give --limit or --output json for more"
+            ));
+        }
+        answer.facts.report(format);
+        Ok(())
+    }
+}
+
+/// Prints documents; those for columns are collected into pages first.
+struct Pages {
+    format: Format,
+    listing: Listing,
+    columns: Vec<String>,
+    are_columns_given: bool,
+    documents: Vec<String>,
+    bytes: usize,
+}
+
+impl Pages {
+    fn add(&mut self, document: String) -> Outcome {
+        if self.format == Format::Json {
+            return self.listing.add(&document);
+        }
+        if self.bytes >= PAGE_BYTES {
+            self.print()?;
+        }
+        self.bytes += document.len();
+        self.documents.push(document);
+        Ok(())
+    }
+
+    fn print(&mut self) -> Outcome {
+        let documents = std::mem::take(&mut self.documents);
+        self.bytes = 0;
+        // Each page of a table has its own header, while CSV can have only one.
+        let has_header = self.listing.is_empty || self.format == Format::Table;
+        if !self.are_columns_given {
+            let names = columns::names(&documents);
+            if has_header {
+                self.columns = names;
+            } else if let Some(late) = names.iter().find(|name| !self.columns.contains(name)) {
+                let message = format!("the field {late:?} has no column, because the first documents lack it");
+                return Err(Failure::new(Exit::Usage, message).help("name the columns with --fields"));
+            }
+        }
+        let rows = documents
+            .iter()
+            .map(|document| columns::row(&columns::fields(document), &self.columns));
+        let mut rows = has_header.then(|| self.columns.clone()).into_iter().chain(rows);
+        match self.format {
+            Format::Csv => rows.try_for_each(|row| self.listing.add(&columns::csv(&row))),
+            _ => {
+                let rows: Vec<Vec<String>> = rows
+                    .map(|row| row.iter().map(|cell| shortened(cell)).collect())
+                    .collect();
+                self.listing.add(&aligned(&rows))
+            }
+        }
+    }
+}
+
+/// A value for a cell of a table.
+pub(super) fn shortened(cell: &str) -> String {
+    match cell.char_indices().nth(CELL_WIDTH) {
+        Some((end, _)) => format!("{}…", printable(&cell[..end])),
+        None => printable(cell),
+    }
+}

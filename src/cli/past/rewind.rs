@@ -1,0 +1,205 @@
+//! `headwater rewind`: writes the differences to an earlier state back into the source.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use headwater_model::{DeploymentName, Ts};
+use headwater_protocol::admin::At;
+use headwater_protocol::past::{Operation, PastLine, RewindRequest, RewindView};
+use headwater_protocol::redact;
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use super::answer::{Answer, Facts};
+use super::{Limits, quoted, resolved};
+use crate::cli::deployment_name::Named;
+use crate::cli::restore::instant;
+use crate::cli::{complete, snapshot_id, typed, uri};
+use crate::client::Client;
+use crate::confirm;
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Format, pairs};
+
+const URI: uri::Names = uri::Names {
+    file_flag: "--to-uri-file",
+    variable: "HEADWATER_TARGET_URI",
+};
+
+/// Return a collection at the source to an earlier state.
+#[derive(Clone, Debug, Args)]
+#[command(before_help = "Examples:
+  headwater rewind shop --ns shop.orders --to 15:25 --to-uri mongodb://writer@db1 --dry-run
+  headwater rewind shop --ns shop.orders --to 15:25 --only deleted --to-uri-file writer.uri
+  headwater rewind shop --ns shop.orders --to 1797607503,11 --keep-newer 1797607507,90 --to-uri-file writer.uri\n")]
+pub struct Rewind {
+    /// Deployment
+    #[arg(value_name = "NAME", add = complete::deployments())]
+    name: DeploymentName,
+    /// Collection
+    #[arg(long, value_name = "DB.COLLECTION")]
+    ns: String,
+    /// Point in time to return to, as for `headwater restore`
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    to: At,
+    /// The source, with a user that may write to the collection. Leave the password out to be asked for it
+    #[arg(long, value_name = "URI", env = URI.variable, hide_env_values = true, value_parser = typed::text)]
+    #[arg(required_unless_present = "to_uri_file")]
+    to_uri: Option<String>,
+    /// The same from a file, which takes precedence; - for standard input
+    #[arg(long, value_name = "FILE")]
+    to_uri_file: Option<PathBuf>,
+    /// Touch only documents that were deleted, updated or inserted since then [default: all three]
+    #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
+    only: Vec<Only>,
+    /// Leave documents alone that changed after this instant, the end of the mistake
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    keep_newer: Option<At>,
+    /// Show what would be done, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    limits: Limits,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Only {
+    Deleted,
+    Updated,
+    Inserted,
+}
+
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    view: RewindView,
+    #[serde(flatten)]
+    facts: Facts,
+}
+
+impl Rewind {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let source = Named {
+            deployment: self.name.clone(),
+            member: None,
+        };
+        let mut request = self.request(client, &source).await?;
+        let plan = follow(client, &source, &request).await?;
+        plan.facts.report(format);
+        if self.dry_run || writes(&plan.view) == 0 {
+            return format.print(&plan, |plan| plan_text(&plan.view));
+        }
+        if format == Format::Table {
+            eprintln!("{}", plan_text(&plan.view));
+        }
+        let about = format!("This changes {} on {}.", self.ns, redact::hosts(&request.uri));
+        confirm::typed(&about, &self.ns, self.yes)?;
+        request.dry_run = false;
+        // Documents that are written while the user reads the plan are not in it, so they are left alone.
+        request.keep_newer = request
+            .keep_newer
+            .filter(|at| *at != At::Latest)
+            .or(plan.facts.from.map(At::Position));
+        let done = follow(client, &source, &request).await?;
+        let remarks = done
+            .facts
+            .remarks
+            .iter()
+            .filter(|remark| !plan.facts.remarks.contains(remark));
+        Facts {
+            remarks: remarks.cloned().collect(),
+            ..Facts::default()
+        }
+        .report(format);
+        format.print(&done, |done| self.done_text(done))?;
+        match done.view.refused {
+            0 => Ok(()),
+            refused => {
+                let failure = Failure::new(Exit::Conflict, format!("the server refused {refused} of the writes"));
+                Err(failure.help("remove the cause and run the command again; it writes only what is left"))
+            }
+        }
+    }
+
+    /// The request for the dry run.
+    async fn request(&self, client: &Client, source: &Named) -> Outcome<RewindRequest> {
+        let uri = match &self.to_uri_file {
+            Some(file) => uri::from_file(file)?,
+            None => self.to_uri.clone().unwrap_or_default(),
+        };
+        let operation = |only: &Only| match only {
+            Only::Deleted => Operation::Delete,
+            Only::Updated => Operation::Update,
+            Only::Inserted => Operation::Insert,
+        };
+        Ok(RewindRequest {
+            namespace: self.ns.clone(),
+            to: snapshot_id::of_instant(client, &self.name, self.to.clone()).await?,
+            uri: URI.with_password(uri)?,
+            only: self.only.iter().map(operation).collect(),
+            keep_newer: resolved(client, source, self.keep_newer.clone()).await?,
+            dry_run: true,
+            options: self.limits.options(source),
+        })
+    }
+
+    fn done_text(&self, Report { view, facts }: &Report) -> String {
+        let mut lines = vec![("written", format!("{} of {}", view.written, writes(view)))];
+        if view.skipped > 0 {
+            lines.push(("skipped", format!("{} that changed during the rewind", view.skipped)));
+        }
+        if let (Some(snapshot), Some(from)) = (&view.snapshot, facts.from) {
+            let (name, ns, from) = (&self.name, quoted(&self.ns), Ts::from(from));
+            lines.push(("snapshot", format!("{snapshot} has the state before")));
+            lines.push((
+                "undo",
+                format!("headwater rewind {name} --ns {ns} --to {from} --to-uri URI"),
+            ));
+        }
+        pairs(&lines)
+    }
+}
+
+async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Outcome<Report> {
+    let mut answer = Answer::ask(client, source, "rewind", request).await?;
+    let (mut view, spinner) = (RewindView::default(), ProgressBar::new_spinner());
+    while let Some(line) = answer.next().await.map_err(|failure| interrupted(failure, &view))? {
+        let PastLine::Rewind(progress) = line else { continue };
+        view = progress;
+        match &view.snapshot {
+            _ if request.dry_run => {}
+            Some(_) => spinner.set_message(format!("{} of {} written", view.written, writes(&view))),
+            None => spinner.set_message("a snapshot is being taken"),
+        }
+    }
+    Ok(Report {
+        view,
+        facts: answer.facts,
+    })
+}
+
+fn interrupted(failure: Failure, view: &RewindView) -> Failure {
+    let Some(snapshot) = &view.snapshot else { return failure };
+    failure.help(format!(
+        "at least {} of {} writes are done, and snapshot {snapshot} has the state before; run the command again for the rest",
+        view.written,
+        writes(view)
+    ))
+}
+
+fn writes(view: &RewindView) -> u64 {
+    view.insert + view.replace + view.delete
+}
+
+fn plan_text(view: &RewindView) -> String {
+    pairs(&[
+        ("insert", format!("{} deleted since then", view.insert)),
+        ("replace", format!("{} updated since then", view.replace)),
+        ("delete", format!("{} inserted since then", view.delete)),
+        ("keep", format!("{} left alone by --only or --keep-newer", view.kept)),
+    ])
+}
