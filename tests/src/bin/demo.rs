@@ -76,12 +76,17 @@ async fn main() -> Result<()> {
         killed.elapsed().as_secs_f64(),
         trio.node_at(now).await?
     ));
-    orders.delete_many(doc! { "n": { "$gte": 50_500 } }).await?;
-    let before = source.mark("just before the mistake").await?;
     let wanted = contents::read(source.client(), Scope::Users).await?;
 
-    announce("Then an operator makes a mistake: db.orders.deleteMany({}) and a dropped collection.");
+    announce("Then an operator makes a mistake: db.orders.deleteMany({}).");
     orders.delete_many(doc! {}).await?;
+    until_stored(&trio, source.mark("after the deletion").await?).await?;
+    undo_deletion(&trio, &source.uri()).await?;
+    let rewound = contents::read(source.client(), Scope::Users).await?;
+    wanted.require_equal(&rewound).context("the rewound data differs")?;
+
+    announce("Every order is back at the source. A second mistake drops the collection, which takes a restore.");
+    let before = source.mark("just before the drop").await?;
     shop.collection::<Document>("orders").drop().await?;
     let after = source.mark("after the mistake").await?;
 
@@ -112,6 +117,23 @@ async fn main() -> Result<()> {
         found.collections.len(),
         began.elapsed().as_secs()
     ));
+    Ok(())
+}
+
+/// Finds the deletion in the backup, looks at what it removed, and writes that back.
+async fn undo_deletion(trio: &ThreeDaemons, uri: &str) -> Result<()> {
+    let found = trio.commands().json(&["changes", "shop", "--op", "delete"]).await?;
+    let before = position(&found["bursts"][0]["before"]).context("the deletion was not found")?;
+    for line in [
+        "changes shop".to_owned(),
+        format!("query shop.orders --at {before} --limit 3"),
+        format!("rewind shop --ns shop.orders --to {before} --only deleted --yes --to-uri {uri}"),
+    ] {
+        announce(&format!("headwater {line}"));
+        let ended = trio.commands().run(line.split(' ')).await?;
+        ensure!(ended.code == 0, "the command failed:\n{}", ended.stderr);
+        println!("{}", indented(&ended.stdout));
+    }
     Ok(())
 }
 
