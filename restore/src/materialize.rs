@@ -4,6 +4,7 @@
 //! documents of user collections. Plans and name patterns use it, and a restore of some collections learns from it for which
 //! UUIDs it has to replay the oplog.
 
+mod detached;
 mod rows;
 
 use std::collections::BTreeSet;
@@ -26,6 +27,8 @@ use crate::definitions;
 use crate::naming::Namespaces;
 use crate::source::{InMemoryCollections, PointInTimeCollection, Rows, Source, SourceFault};
 use rows::{CappedRows, KeyedRows, backup};
+
+pub use detached::{Detached, Recorder};
 
 /// Why an instant cannot be built.
 #[derive(Debug, thiserror::Error)]

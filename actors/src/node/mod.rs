@@ -31,6 +31,7 @@ use crate::node::disks::Disks;
 use crate::node::failure_detector::FailureDetector;
 use crate::node::source_trials::Trials;
 use crate::replica_set::ReplicaSetContext;
+use crate::restores::past::answer::PastReads;
 use crate::runtime::supervisor::Supervisor;
 
 /// An agent that asked this node for orders.
@@ -77,8 +78,8 @@ pub struct Node {
     pub(crate) open_checkpoints: Mutex<OpenCheckpoints>,
     /// The connection strings that agents try while this node is the leader.
     pub(crate) trials: Trials,
-    /// The places for requests that read the past.
-    pub(crate) past_reads: Arc<tokio::sync::Semaphore>,
+    /// The places and the open instants of requests that read the past.
+    pub(crate) past_reads: PastReads,
     arbiters: Vec<Arbiter>,
     running: Mutex<BTreeMap<ReplicaSetId, Running>>,
     agents: Mutex<BTreeMap<String, KnownAgent>>,

@@ -37,7 +37,7 @@ impl Node {
             leading: Mutex::default(),
             open_checkpoints: Mutex::default(),
             trials: Trials::default(),
-            past_reads: Arc::new(tokio::sync::Semaphore::new(headwater_model::limits::PAST_READS_MAX)),
+            past_reads: Default::default(),
             running: Mutex::default(),
             agents: Mutex::default(),
         });

@@ -7,7 +7,8 @@ use headwater_oplog::effect::Effect;
 use headwater_oplog::interpret::Interpreter;
 use headwater_store::blocks::Blocks;
 
-use super::Head;
+use super::{Begin, Head};
+use crate::collection::Collection;
 use crate::difference::Lookup;
 use crate::error::{HeadError, HeadFault};
 
@@ -25,6 +26,25 @@ impl Head {
     /// The blockstore of its layers.
     pub fn blocks(&self) -> Arc<dyn Blocks> {
         self.blocks.clone()
+    }
+
+    /// A head with the same collections that reads their layers from `blocks`, and to which no entry may be applied.
+    /// `None` if changes are not flushed yet.
+    pub fn copy_to_read(&self, blocks: Arc<dyn Blocks>) -> Option<Head> {
+        let begin = Begin {
+            tail_after: self.applied,
+            begin_applying: self.begin_applying,
+        };
+        let mut head = Head::new(blocks, &self.source_version, begin).ok()?;
+        for (uuid, collection) in &self.collections {
+            if !collection.frozen.is_empty() || !collection.active.is_empty() {
+                return None;
+            }
+            let mut copy = Collection::new(collection.definition(), collection.generation);
+            copy.tally = collection.tally;
+            head.collections.insert(*uuid, copy);
+        }
+        Some(head)
     }
 
     /// Reads documents of a collection by ascending keys.

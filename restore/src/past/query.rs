@@ -151,3 +151,21 @@ impl Sorted {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::limits::{MIB, PAST_MEMORY_MAX_BYTES};
+
+    use super::*;
+
+    #[test]
+    fn a_sort_over_the_memory_limit_is_refused_unless_its_own_limit_bounds_it() {
+        let sort = |limit| {
+            let mut sorted = Sorted::default();
+            let count = (PAST_MEMORY_MAX_BYTES / MIB) as u64;
+            (0..=count).try_for_each(|n| sorted.add((SortKey::default(), n), vec![0; MIB], limit))
+        };
+        assert_eq!(sort(3), Ok(()));
+        assert!(sort(u64::MAX).unwrap_err().message.contains("--limit"));
+    }
+}

@@ -56,6 +56,11 @@ async fn a_query_answers_as_the_server_did_then() -> Result<()> {
     shop.mark().await?;
 
     let query = format!("query shop.orders --at {then}");
+    // The second question finds the instant open. A snapshot's plan stays the same when the recovery image is replaced.
+    let one = "query shop.orders --at snapshot:latest --limit 1";
+    let (cold, warm) = (ask(headwater, one).await?, ask(headwater, one).await?);
+    assert_eq!(cold["documents"], warm["documents"]);
+    assert!(warm["bytes_read"].as_u64() < cold["bytes_read"].as_u64());
     for (line, wanted) in asked {
         assert_eq!(
             ask(headwater, &format!("{query} {line}")).await?["documents"],

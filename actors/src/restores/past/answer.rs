@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::reading::{Reading, Subject};
+use super::recent::Recent;
 use crate::base::archive::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
 use crate::replica_set::scratch::{remove_scratch, scratch};
 
@@ -24,9 +25,24 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the time limit the last lines wait, so that a slow reader still learns why its answer ends.
 const LAST_LINES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Starts `work` in a task, which holds one of the daemon's `places` until it ends.
+/// What the requests on one daemon have in common.
+pub struct PastReads {
+    places: Arc<Semaphore>,
+    recent: Arc<Recent>,
+}
+
+impl Default for PastReads {
+    fn default() -> Self {
+        PastReads {
+            places: Arc::new(Semaphore::new(limits::PAST_READS_MAX)),
+            recent: Arc::default(),
+        }
+    }
+}
+
+/// Starts `work` in a task, which holds one of the daemon's places until it ends.
 pub async fn answer<F>(
-    places: &Arc<Semaphore>,
+    reads: &PastReads,
     subject: Subject,
     options: &ReadOptions,
     work: impl FnOnce(Arc<Reading>, Lines) -> F,
@@ -41,7 +57,7 @@ where
             "--max-time must be between a second and {most}"
         )));
     }
-    let place = places.clone().try_acquire_owned().map_err(|_| {
+    let place = reads.places.clone().try_acquire_owned().map_err(|_| {
         let message = format!(
             "this daemon answers {} requests about the past already",
             limits::PAST_READS_MAX
@@ -53,7 +69,7 @@ where
     let folder = ctx.host.entropy.number() | (1 << 63);
     let scratch = scratch(subject.anchor(), folder).await?;
     let meter = Meter::new(options.max_read_bytes.unwrap_or(limits::PAST_READ_DEFAULT_BYTES));
-    let reading = Arc::new(Reading::new(subject, scratch, meter.clone()));
+    let reading = Arc::new(Reading::new(subject, scratch, meter.clone(), reads.recent.clone()));
     let (sender, lines) = mpsc::channel(WAITING);
     let work = Box::pin(work(reading.clone(), Lines(sender)));
     let (writer, stream) = pipe(WAITING);

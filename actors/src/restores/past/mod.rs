@@ -2,9 +2,10 @@
 //! the stores, and the work ends with the connection.
 //!
 //! - [`mod@answer`]: runs a request within its limits, and streams its lines.
-//! - [`mod@reading`]: opens a deployment at an instant.
+//! - [`mod@reading`]: opens a deployment at an instant; [`mod@recent`] keeps it for a while.
 //! - [`mod@search`]: searches the oplog.
 
 pub mod answer;
 pub mod reading;
+mod recent;
 pub mod search;

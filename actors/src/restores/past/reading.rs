@@ -9,7 +9,7 @@ use std::sync::Arc;
 use headwater_model::Ts;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::materialize::{Extent, PointInTimeData};
+use headwater_restore::materialize::{Extent, PointInTimeData, Recorder};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::dataset::Dataset;
 use headwater_restore::past::meter::Meter;
@@ -18,6 +18,7 @@ use headwater_restore::routing::Routing;
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
+use super::recent::Recent;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
 use crate::restores::inventory::image_ref;
@@ -61,16 +62,18 @@ pub async fn latest(set: &ReplicaSetContext) -> Result<Ts, Refusal> {
 pub struct Reading {
     pub(super) subject: Subject,
     pub(super) meter: Arc<Meter>,
-    scratch: Arc<dyn Blocks>,
+    pub(super) scratch: Arc<dyn Blocks>,
+    recent: Arc<Recent>,
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
 }
 
 impl Reading {
-    pub(super) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>) -> Reading {
+    pub(super) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>, recent: Arc<Recent>) -> Reading {
         Reading {
             subject,
             meter,
             scratch,
+            recent,
             opened: Mutex::default(),
         }
     }
@@ -83,13 +86,13 @@ impl Reading {
         };
         let at = cluster_time(members, at).await?;
         let plan = plan_at(&members.config, &at).await?;
-        let config = self.materialize(&members.config, &plan, &Namespaces::Nothing).await?;
+        let config = self.recall(&members.config, &plan, &Namespaces::Nothing).await?;
         let routing = Routing::read(&config).await.map_err(Refusal::internal)?;
         let mut shards = Vec::new();
         for shard in routing.shards().keys() {
             let set = members.shard(shard)?;
             let plan = plan_at(set, &at).await?;
-            shards.push((shard.clone(), self.materialize(set, &plan, names).await?));
+            shards.push((shard.clone(), self.recall(set, &plan, names).await?));
         }
         Ok(Dataset::of_cluster(plan.until, config, &routing, shards))
     }
@@ -104,8 +107,31 @@ impl Reading {
         let plan = plan_at(set, at).await?;
         Ok(Dataset::of_replica_set(
             plan.until,
-            self.materialize(set, &plan, names).await?,
+            self.recall(set, &plan, names).await?,
         ))
+    }
+
+    /// An instant that is only read: a recent one, or a new one that is then kept.
+    async fn recall(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        names: &Namespaces,
+    ) -> Result<PointInTimeData, Refusal> {
+        let key = (set.id.clone(), plan.clone(), names.clone());
+        if let Some(data) = self
+            .recent
+            .get(&key)
+            .and_then(|kept| kept.attach(self.repository(set, plan)))
+        {
+            return Ok(data);
+        }
+        let recorder = Recorder::new(self.scratch.clone());
+        let data = self.materialize(set, plan, names, recorder.clone()).await?;
+        if let Some(detached) = recorder.detach(&data) {
+            self.recent.keep(&set.ctx.host, key, detached);
+        }
+        Ok(data)
     }
 
     /// Replays the oplog for the collections with these names: once, or twice if one got its name by a rename.
@@ -114,23 +140,28 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         names: &Namespaces,
+        scratch: Arc<dyn Blocks>,
     ) -> Result<PointInTimeData, Refusal> {
-        self.opened.lock().push((set.clone(), plan.base.clone()));
-        let first = self
-            .replay(set, plan, Extent::Named(names.clone(), BTreeSet::new()))
-            .await?;
+        let (_, oplog_bytes) = oplog_of(set, plan).await?;
+        let replay = |renamed| {
+            let (extent, scratch) = (Extent::Named(names.clone(), renamed), scratch.clone());
+            Box::pin(async move {
+                self.meter.add(oplog_bytes).await;
+                materialize_from(set, plan, self.repository(set, plan), scratch, extent).await
+            })
+        };
+        let first = replay(BTreeSet::new()).await?;
         let renamed = first.without_documents(names);
         if renamed.is_empty() {
             return Ok(first);
         }
-        self.replay(set, plan, Extent::Named(names.clone(), renamed)).await
+        replay(renamed).await
     }
 
-    async fn replay(&self, set: &ReplicaSetContext, plan: &Plan, extent: Extent) -> Result<PointInTimeData, Refusal> {
-        let (_, oplog_bytes) = oplog_of(set, plan).await?;
-        self.meter.add(oplog_bytes).await;
-        let repository = self.meter.counting(blocks(set));
-        Box::pin(materialize_from(set, plan, repository, self.scratch.clone(), extent)).await
+    /// The blocks of a plan's image.
+    fn repository(&self, set: &Arc<ReplicaSetContext>, plan: &Plan) -> Arc<dyn Blocks> {
+        self.opened.lock().push((set.clone(), plan.base.clone()));
+        self.meter.counting(blocks(set))
     }
 
     /// Adds the likely cause to an error of the stores, if an image has expired since it was opened.

@@ -138,7 +138,9 @@ impl Reading {
             Follow::Nothing => Namespaces::Nothing,
             Follow::Key(_) | Follow::Everything => Namespaces::All,
         };
-        let start = self.materialize(set, &stretch.start, &names).await?;
+        let start = self
+            .materialize(set, &stretch.start, &names, self.scratch.clone())
+            .await?;
         let oplog = set.stores(stretch.start.incarnation()).await?.oplog;
         Ok(Some(Replay::new(start, &oplog, stretch.until, interest, &self.meter)))
     }
