@@ -68,6 +68,15 @@ enum Chore {
         #[arg(long)]
         dev: bool,
     },
+    /// Measures queries, searches, diffs and rewinds against a real mongod.
+    PastCost {
+        /// Number of documents, of about 340 bytes each.
+        #[arg(default_value_t = 1_000_000)]
+        documents: u32,
+        /// Measures the build that tests use: slower, but already compiled.
+        #[arg(long)]
+        dev: bool,
+    },
     /// Kills daemons, measures how long no other one continues the head, and prints a table.
     Failover {
         /// Kills for each size of data.
@@ -192,6 +201,7 @@ fn main() -> Result<()> {
         Chore::Api => api::write(),
         Chore::Demo => demo::run(),
         Chore::Bench { scale, dev } => bench(scale, dev),
+        Chore::PastCost { documents, dev } => measured("past_cost", &[&documents.to_string()], dev),
         Chore::Failover { runs, gigabytes, dev } => measured_for("failover", runs, &gigabytes, dev),
         Chore::EncryptionCost { rounds, scale, dev } => {
             measured("encryption_cost", &[&rounds.to_string(), &scale.to_string()], dev)
