@@ -80,7 +80,8 @@ impl Blocks for Counted {
         }
         let block = self.blocks.get(id).await?;
         self.meter.add(block.len() as u64).await;
-        if block.len() <= limits::LEAF_MAX_BYTES {
+        // A leaf ends with the record that takes it over its limit. Only blocks of one large document are left out.
+        if block.len() <= 2 * limits::LEAF_MAX_BYTES {
             let mut recent = self.recent.lock();
             recent.push_front((id, block.clone()));
             recent.truncate(RECENT_BLOCKS);

@@ -192,8 +192,17 @@ impl<'a> Replay<'a> {
         let event = self.event(operation, uuid, &effect);
         let key = key.filter(|_| event.is_some()).cloned();
         let before = self.get(uuid, key.as_ref()).await?;
+        let after = match &effect {
+            Effect::Put { doc, .. } if key.is_some() => Some(doc.clone()),
+            Effect::Change { change, .. } if key.is_some() => {
+                let old = before.as_ref().or(change.upsert.as_ref());
+                old.map(|old| change.apply(old))
+                    .transpose()
+                    .map_err(Refusal::internal)?
+            }
+            _ => None,
+        };
         self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
-        let after = self.get(uuid, key.as_ref()).await?;
         Ok(event.map(|event| Event { before, after, ..event }))
     }
 
