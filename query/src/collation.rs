@@ -39,7 +39,12 @@ impl Collation {
             None if fields.is_empty() => return Ok(Collation::simple()),
             None => return Err(invalid("a collation needs a locale, as in {locale: 'en'}")),
             Some("simple") if fields.len() == 1 => return Ok(Collation::simple()),
-            Some("simple") => return Err(invalid("the collation {locale: 'simple'} takes no options")),
+            Some("simple") => {
+                return Err(unsupported(
+                    "an option of the simple collation",
+                    "choose a locale such as 'en'",
+                ));
+            }
             Some(locale) if LOCALES.contains(&locale) => {}
             Some(locale) => return Err(unsupported(format!("the collation locale {}", quoted(locale)), CURE)),
         }
@@ -52,17 +57,22 @@ impl Collation {
                 (b"strength", _, _, Some(strength @ 1..=5)) => options.strength = strength,
                 (b"caseLevel", _, Some(on), _) => options.case_level = on,
                 (b"numericOrdering", _, Some(on), _) => options.numeric = on,
-                (b"backwards", _, Some(on), _) => options.backwards = on,
-                (b"caseFirst", Some(first @ ("upper" | "lower" | "off")), ..) => options.upper_first = first == "upper",
+                (b"backwards", _, Some(true), _) => return Err(unsupported("the collation option backwards", CURE)),
+                (b"caseFirst", Some(first @ ("upper" | "lower")), ..) => options.upper_first = Some(first == "upper"),
                 (b"alternate", Some("shifted"), ..) => {
                     return Err(unsupported("the collation option alternate: 'shifted'", CURE));
                 }
                 // `maxVariable` applies only to `shifted`, and `normalization` only to texts that `root` refuses.
                 (b"locale", ..)
+                | (b"caseFirst", Some("off"), ..)
+                | (b"backwards", _, Some(false), _)
                 | (b"alternate", Some("non-ignorable"), ..)
                 | (b"maxVariable", Some("punct" | "space"), ..)
                 | (b"normalization", _, Some(_), _)
                 | (b"version", Some("57.1"), ..) => {}
+                (b"version", Some(version), ..) => {
+                    return Err(unsupported(format!("the collation version {}", quoted(version)), CURE));
+                }
                 (name, ..) => {
                     return Err(invalid(format!(
                         "the collation option {} is unknown or has a wrong value",
@@ -70,6 +80,11 @@ impl Collation {
                     )));
                 }
             }
+        }
+        if options.upper_first.is_some() && options.strength < 3 && !options.case_level {
+            return Err(invalid(
+                "the collation option caseFirst needs caseLevel, or a strength above 2",
+            ));
         }
         Ok(Collation(Some(options)))
     }

@@ -3,13 +3,20 @@
 use headwater_model::limits;
 use headwater_oplog::raw::{self, BsonFault, Element, kind};
 
-use crate::error::{Result, at_most, invalid, quoted};
+use crate::error::{Result, at_most, invalid, quoted, unsupported};
 
 /// The fields of a DBRef, which begin with `$` but are no operators.
 pub const DBREF_FIELDS: [&[u8]; 3] = [b"$ref", b"$id", b"$db"];
 
 /// The parts of a path in a filter, where any name is allowed.
 pub fn parse(path: &[u8]) -> Result<Vec<String>> {
+    if path.ends_with(b".") {
+        // The server ignores the dot after an array, but not after a document.
+        return Err(unsupported(
+            format!("the final dot of {}", quoted(path)),
+            "leave it out",
+        ));
+    }
     let parts = str::from_utf8(path).map_err(|_| BsonFault::Text)?.split('.');
     at_most(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
     let positions = parts.clone().filter(|part| part.parse::<u32>().is_ok());

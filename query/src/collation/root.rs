@@ -1,6 +1,6 @@
 //! Collation keys by the Unicode Collation Algorithm, in the root order of ICU 57, which MongoDB uses.
 //!
-//! The tables cover the Latin, Greek and Cyrillic alphabets of Europe and the usual punctuation. Any other character is
+//! The tables cover the common Latin, Greek and Cyrillic letters and the usual punctuation. Any other character is
 //! refused, because a guess at its weight would give wrong answers.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,8 @@ const ACCENTS: [char; 20] = [
 const LIGATURE: char = '\u{ffff}';
 
 /// Characters that weigh like a sequence of others, with their tertiary weight.
-const EXPANSIONS: [(char, &str, u8); 11] = [
+const EXPANSIONS: [(char, &str, u8); 12] = [
+    ('ς', "σ", FINAL),
     ('ø', "o\u{338}", PLAIN),
     ('ł', "l\u{335}", PLAIN),
     ('đ', "d\u{335}", PLAIN),
@@ -35,16 +36,19 @@ const EXPANSIONS: [(char, &str, u8); 11] = [
     ('…', "...", VARIANT),
     ('\u{a0}', " ", VARIANT),
 ];
+/// The tertiary weights. A capital adds `UPPER`, so the final form of a letter comes after the capitals.
 const PLAIN: u8 = 1;
 const VARIANT: u8 = 2;
+const UPPER: u8 = 2;
+const FINAL: u8 = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     pub strength: i64,
     pub case_level: bool,
-    pub upper_first: bool,
+    /// `caseFirst`, unless it is off.
+    pub upper_first: Option<bool>,
     pub numeric: bool,
-    pub backwards: bool,
 }
 
 /// A collation element. An accent has the primary weight 0.
@@ -84,9 +88,9 @@ static TABLE: LazyLock<BTreeMap<char, Vec<Weights>>> = LazyLock::new(|| {
         table.insert(character, parts.map(|part| Weights { tertiary, ..*part }).collect());
     }
     table.remove(&LIGATURE);
-    for (lower, mut weights) in table.clone() {
+    // The capitals of these three belong to other letters.
+    for (lower, mut weights) in table.clone().into_iter().filter(|(lower, _)| !"ßıς".contains(*lower)) {
         weights.iter_mut().for_each(|each| each.is_upper = each.primary != 0);
-        // The capitals of `ß` and `ı` are in the table by then, as those of `s` and `i`.
         table
             .entry(lower.to_uppercase().next().unwrap_or(lower))
             .or_insert(weights);
@@ -114,14 +118,10 @@ pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
             key.extend(digits);
         }
     }
-    let case = |each: &Weights| u8::from(each.is_upper != options.upper_first);
+    let case = |each: &Weights| u8::from(each.is_upper != options.upper_first.unwrap_or(false));
     if options.strength >= 2 {
         key.push(0);
-        let start = key.len();
         key.extend(elements.iter().map(|each| each.secondary));
-        if options.backwards {
-            key[start..].reverse();
-        }
     }
     if options.case_level {
         key.push(0);
@@ -134,7 +134,10 @@ pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
     }
     if options.strength >= 3 {
         key.push(0);
-        key.extend(elements.iter().map(|each| case(each) * VARIANT + each.tertiary));
+        // With `caseFirst`, the case outranks every other tertiary difference.
+        let case_weight = options.upper_first.map_or(0, |_| FINAL);
+        let tertiary = |each: &Weights| case(each) * case_weight + u8::from(each.is_upper) * UPPER + each.tertiary;
+        key.extend(elements.iter().map(tertiary));
     }
     if options.strength == 5 {
         key.push(0);
