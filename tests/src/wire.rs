@@ -2,7 +2,7 @@
 //! transaction fields of the test; a driver would add its own.
 
 use anyhow::{Context, Result, bail, ensure};
-use bson::{Document, doc};
+use bson::{Document, RawDocumentBuf, doc};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -32,6 +32,13 @@ impl Wire {
 
     /// Runs a command; the reply may be an error.
     pub async fn ask(&mut self, db: &str, command: &Document) -> Result<Document> {
+        Ok(bson::deserialize_from_slice(
+            self.ask_raw(db, command).await?.as_bytes(),
+        )?)
+    }
+
+    /// Runs a command, and returns the exact bytes of the reply.
+    pub async fn ask_raw(&mut self, db: &str, command: &Document) -> Result<RawDocumentBuf> {
         let mut command = command.clone();
         command.insert("$db", db);
         let body = bson::serialize_to_vec(&command)?;
@@ -51,7 +58,9 @@ impl Wire {
         ensure!(sane, "a reply of {length} bytes");
         let mut reply = vec![0; length - 4];
         self.stream.read_exact(&mut reply).await?;
-        Ok(bson::deserialize_from_slice(&reply[HEADER_BYTES - 4 + PREFIX_BYTES..])?)
+        Ok(RawDocumentBuf::from_bytes(
+            reply.split_off(HEADER_BYTES - 4 + PREFIX_BYTES),
+        )?)
     }
 
     /// Runs a command that must succeed.
