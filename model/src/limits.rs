@@ -30,7 +30,7 @@ pub const FILTER_MAX_PATTERNS: usize = 100;
 pub const FIELD_PATH_MAX_POSITIONS: usize = 8;
 /// The longest regular expression, as in MongoDB 6.0.
 pub const PATTERN_MAX_BYTES: usize = 32_764;
-/// The most backtracking steps of a regular expression in one text. It is the default of PCRE, which MongoDB uses.
+/// The most backtracking steps of a regular expression in one attempt to match. It is the default of PCRE.
 pub const PATTERN_MAX_STEPS: usize = 10_000_000;
 /// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
 pub const PATTERN_STACK_MAX_BYTES: usize = MIB;
