@@ -71,6 +71,21 @@ async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() 
         "{early}"
     );
 
+    // Reading that instant warns too, and a rewind must not write the old differences into the source.
+    let rewind = format!("rewind default --ns compared.orders --to {before} --to-uri {uri}");
+    for (line, code) in [
+        (format!("query compared.orders --at {before}"), 0),
+        (format!("diff --ns compared.orders --from {before}"), 0),
+        (format!("{rewind} --only deleted --dry-run"), 0),
+        (format!("{rewind} --yes"), 5),
+    ] {
+        let ended = headwater.run(line.split(' ')).await?;
+        ensure!(
+            ended.code == code && ended.stderr.contains("differed from the source until"),
+            "{line}: {ended:?}"
+        );
+    }
+
     // An earlier snapshot with the oplog would give the same instant without the repair.
     let ended = headwater
         .run(["verify", "restore", "default", "--at", &repaired])

@@ -20,6 +20,8 @@ use crate::source::views;
 pub struct Dataset {
     /// The instant.
     pub at: Ts,
+    /// A warning for each replica set whose backup was repaired later, and so may be wrong at this instant.
+    pub doubts: Vec<String>,
     members: Vec<Arc<PointInTimeData>>,
     collections: BTreeMap<Namespace, Vec<Part>>,
 }
@@ -80,6 +82,7 @@ impl Dataset {
     fn empty(at: Ts) -> Dataset {
         Dataset {
             at,
+            doubts: Vec::new(),
             members: Vec::new(),
             collections: BTreeMap::new(),
         }

@@ -96,6 +96,10 @@ pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, o
     }
     out.send(PastLine::From(from.at.into())).await?;
     out.send(PastLine::To(to.at.into())).await?;
+    let earlier = if from.at <= to.at { from } else { to };
+    for doubt in &earlier.doubts {
+        out.remark(doubt.clone()).await?;
+    }
     for name in chosen {
         let mut summary = CollectionDiff {
             namespace: name.to_string(),

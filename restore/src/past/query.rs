@@ -86,6 +86,9 @@ impl Query {
             sort,
         } = self.compile(option("collation")?.and_then(|spec| spec.document()))?;
         out.send(PastLine::At(dataset.at.into())).await?;
+        for doubt in &dataset.doubts {
+            out.remark(doubt.clone()).await?;
+        }
         if option("timeseries")?.is_some() {
             out.remark("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;

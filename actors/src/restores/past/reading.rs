@@ -23,7 +23,7 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
 use crate::restores::inventory::image_ref;
 use crate::restores::materialize::materialize_from;
-use crate::restores::plan::{oplog_of, plan_at};
+use crate::restores::plan::{differed, oplog_of, plan_at};
 use crate::restores::whole::{Members, cluster_time};
 
 /// What a request reads.
@@ -88,13 +88,16 @@ impl Reading {
         let plan = plan_at(&members.config, &at).await?;
         let config = self.recall(&members.config, &plan, &Namespaces::Nothing).await?;
         let routing = Routing::read(&config).await.map_err(Refusal::internal)?;
-        let mut shards = Vec::new();
+        let (mut shards, mut doubts) = (Vec::new(), Vec::from_iter(differed(&members.config, &plan)));
         for shard in routing.shards().keys() {
             let set = members.shard(shard)?;
             let plan = plan_at(set, &at).await?;
+            doubts.extend(differed(set, &plan));
             shards.push((shard.clone(), self.recall(set, &plan, names).await?));
         }
-        Ok(Dataset::of_cluster(plan.until, config, &routing, shards))
+        let mut dataset = Dataset::of_cluster(plan.until, config, &routing, shards);
+        dataset.doubts = doubts;
+        Ok(dataset)
     }
 
     /// Like [`Reading::open`], for one replica set.
@@ -105,10 +108,9 @@ impl Reading {
         names: &Namespaces,
     ) -> Result<Dataset, Refusal> {
         let plan = plan_at(set, at).await?;
-        Ok(Dataset::of_replica_set(
-            plan.until,
-            self.recall(set, &plan, names).await?,
-        ))
+        let mut dataset = Dataset::of_replica_set(plan.until, self.recall(set, &plan, names).await?);
+        dataset.doubts.extend(differed(set, &plan));
+        Ok(dataset)
     }
 
     /// An instant that is only read: a recent one, or a new one that is then kept.

@@ -100,7 +100,13 @@ impl Rewind {
                 "{name} is capped, a time series or the server's own, so single documents cannot be put back; {restore}"
             ));
         }
-        let mut remarks = Vec::new();
+        // What a repair corrected looks like a change at the source, and undoing it would destroy sound documents there.
+        if let Some(doubt) = self.wanted.doubts.first().filter(|_| self.only != [Operation::Delete]) {
+            return conflict(format!(
+                "{doubt}; choose a later instant, or --only deleted, which overwrites nothing"
+            ));
+        }
+        let mut remarks = self.wanted.doubts.clone();
         let aspects = redefined(Some(wanted), Some(present));
         if !aspects.is_empty() {
             remarks.push(format!(
