@@ -4,6 +4,7 @@ mod count;
 mod effects;
 mod jobs;
 mod repairs;
+mod stepwise;
 #[cfg(test)]
 mod tests;
 mod trim;

@@ -17,6 +17,29 @@ pub const BSON_MAX_BYTES: usize = 48 * MIB;
 /// The deepest nesting of BSON. The server stores up to 200 levels; an oplog entry wraps a document in a few more.
 pub const BSON_MAX_DEPTH: usize = 256;
 
+/// The largest filter, projection or sort, as text or as BSON. It holds a list of 100 000 ObjectIds as text.
+pub const FILTER_MAX_BYTES: usize = 4 * MIB;
+/// The deepest nesting of a filter, projection or sort, and the most parts of a path. MongoDB documents the same limit
+/// for documents. It bounds the recursion.
+pub const FILTER_MAX_DEPTH: usize = 100;
+/// The most conditions of a filter; a list of `$in` counts once. Each may be evaluated for every document.
+pub const FILTER_MAX_CONDITIONS: usize = 10_000;
+/// The most regular expressions of a filter. Each has its own machine code and stack.
+pub const FILTER_MAX_PATTERNS: usize = 100;
+/// The most numbers in a path. A number can be a position or a name, so each may double the work.
+pub const FIELD_PATH_MAX_POSITIONS: usize = 8;
+/// The longest regular expression, as in MongoDB 6.0.
+pub const PATTERN_MAX_BYTES: usize = 32_764;
+/// The most backtracking steps of a regular expression in one attempt to match. It is the default of PCRE.
+pub const PATTERN_MAX_STEPS: usize = 10_000_000;
+/// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
+pub const PATTERN_STACK_MAX_BYTES: usize = MIB;
+/// The most fields of a sort, as in MongoDB.
+pub const SORT_MAX_FIELDS: usize = 32;
+/// The most array elements that are visited for the sort key of a document. The largest document has fewer, but
+/// positions in nested arrays make a sort visit elements repeatedly.
+pub const SORT_KEY_MAX_STEPS: usize = DOCUMENT_MAX_BYTES / 3;
+
 /// A sync slice is closed once it has this much BSON…
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
 /// …and never has more than this, unless a single document is larger.
@@ -128,6 +151,27 @@ pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
 /// A collection is counted exactly if it has at most this many changes since its last compaction. For each, a block may
 /// have to be read, which takes a tenth of a millisecond: five seconds at most.
 pub const COUNT_CHANGES_MAX: u64 = 50_000;
+
+/// Requests that read the past on one daemon at once. Each may fill a memtable and keep a core busy.
+pub const PAST_READS_MAX: usize = 4;
+/// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.
+pub const PAST_READ_DEFAULT_BYTES: u64 = 100_000_000_000;
+/// How long it runs unless it asks for more: the time for those bytes at 30 MB/s.
+pub const PAST_DEFAULT_SECONDS: u64 = 3600;
+/// How long it runs at most, so that a forgotten reader frees its place.
+pub const PAST_MAX_SECONDS: u64 = 86_400;
+/// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
+pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
+/// Instants of replica sets that a daemon keeps open: both sides of a diff of three shards and their config servers.
+pub const PAST_INSTANTS_KEPT: usize = 8;
+/// Memory of one such instant, enough for several hundred thousand small updates. A larger one is built for each request.
+pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
+/// Writes of a rewind in one command: few enough that the answer has space for an error about each.
+pub const REWIND_BATCH_WRITES: usize = 1000;
+/// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.
+pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
+/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second.
+pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;
 /// Restores that run at once.

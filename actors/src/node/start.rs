@@ -37,6 +37,7 @@ impl Node {
             leading: Mutex::default(),
             open_checkpoints: Mutex::default(),
             trials: Trials::default(),
+            past_reads: Default::default(),
             running: Mutex::default(),
             agents: Mutex::default(),
         });
