@@ -230,6 +230,7 @@ const EXCEPTIONS: &[Exception] = &[
         "tests/tests/interfaces/documents.rs",
         "a field of answers to agents",
     ),
+    ("notes", "tests/tests/comparison.rs", "a field of the plan of a restore"),
     ("notes", "tests/tests/past.rs", "a field of the plan of a restore"),
     ("notes", "tests/src/corpus.rs", "a field of generated documents"),
     ("note", "tests/src/workload/series.rs", "a field of generated documents"),

@@ -135,6 +135,12 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     let status = headwater.json(&["status"]).await?;
     ensure!(status["alerts"] == json!([]), "{status:#}");
     assert_eq!(status["replica_sets"].as_array().map(Vec::len), Some(1 + shards));
+    let compared = headwater.json(&["verify", "source", "default", "--full"]).await?;
+    let is_equal = |member: &Value| member["findings"].as_array().is_some_and(Vec::is_empty);
+    ensure!(
+        compared.as_array().is_some_and(|all| all.iter().all(is_equal)),
+        "{compared:#}"
+    );
     headwater.json(&["deployment", "stop", "default"]).await?;
     drop((mongos, cluster));
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_cluster::scrub;
 use headwater_head::{Collection, Head, HeadError};
-use headwater_model::{CollectionUuid, Phase};
+use headwater_model::{CollectionUuid, Namespace, Phase};
 use tokio::time::Instant;
 
 use super::damage::clear_damage;
@@ -183,7 +183,8 @@ fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> 
     let mut left = head
         .collections()
         .filter(|collection| Some(collection.uuid()) >= position.collection);
-    let Some(next) = left.find(|collection| collection.namespace().is_kept() && !has_views(collection)) else {
+    let is_readable = |name: &Namespace| name.is_kept() && !name.is_private_to_servers();
+    let Some(next) = left.find(|collection| is_readable(collection.namespace()) && !has_views(collection)) else {
         return Ok(None);
     };
     let from = position.from.filter(|_| position.collection == Some(next.uuid()));
