@@ -13,6 +13,7 @@ mod options;
 mod password;
 mod pieces;
 mod reading;
+pub mod shard_identity;
 mod topology;
 
 use mongodb::Client;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::raw::cstr;
-use bson::{Bson, Document, RawDocumentBuf, doc};
+use bson::{Document, RawDocumentBuf, doc};
 use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
+use headwater_mongo::shard_identity;
 
 use super::batch::Batches;
 use super::connect::{Servers, Target};
@@ -118,16 +119,8 @@ impl Member {
 
     /// The shard that the server reports to belong to; `None` for a plain replica set.
     pub async fn shard(&self) -> Result<Option<String>, SourceError> {
-        let find = doc! {
-            "find": "system.version", "filter": { "_id": "shardIdentity" }, "limit": 1, "singleBatch": true,
-        };
-        let reply = self.command("admin", find).await?;
-        let batch = reply
-            .get_document("cursor")
-            .and_then(|cursor| cursor.get_array("firstBatch"));
-        let row = batch.ok().and_then(|rows| rows.first()).and_then(Bson::as_document);
-        let shard = row.and_then(|row| row.get_str("shardName").ok());
-        Ok(shard.filter(|shard| *shard != CONFIG_SHARD).map(str::to_owned))
+        let reply = self.command("admin", shard_identity::command()).await?;
+        Ok(shard_identity::name(&reply).filter(|shard| shard != CONFIG_SHARD))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_mongo::message;
+use headwater_mongo::shard_identity;
 use headwater_protocol::redact;
 use mongodb::Client;
 use mongodb::error::{Error, ErrorKind};
@@ -193,9 +194,8 @@ impl Target {
     }
 
     async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadFault> {
-        let find = doc! { "find": "system.version", "filter": { "_id": "shardIdentity" }, "limit": 1 };
-        match self.try_run("admin", &find).await {
-            Ok(reply) => Ok(first_batch(&reply).find_map(|d| d.get_str("shardName").map(str::to_owned).ok())),
+        match self.try_run("admin", &shard_identity::command()).await {
+            Ok(reply) => Ok(shard_identity::name(&reply)),
             // Members of clusters have this field in every answer before 7.0.
             Err(e) if error_code(&e) == Some(code::UNAUTHORIZED) => {
                 Ok(hello.contains_key("lastCommittedOpTime").then(String::new))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bson::{Bson, Document, doc};
+use headwater_mongo::shard_identity;
 
 use crate::load::features::release;
 use crate::load::{LoadFault, Target};
@@ -59,9 +60,7 @@ impl Member {
         let role = parsed
             .and_then(|sharding| sharding.get_str("clusterRole"))
             .unwrap_or_default();
-        let identity = doc! { "find": "system.version", "filter": { "_id": "shardIdentity" }, "limit": 1 };
-        let identity = target.run("admin", &identity).await?;
-        let shard = first(&identity).and_then(|identity| identity.get_str("shardName").map(str::to_owned).ok());
+        let shard = shard_identity::name(&target.run("admin", &shard_identity::command()).await?);
         let shards = target
             .run("config", &doc! { "find": "shards", "batchSize": 1000 })
             .await?;
