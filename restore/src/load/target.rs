@@ -12,8 +12,9 @@ use headwater_protocol::redact;
 use mongodb::Client;
 use mongodb::error::{Error, ErrorKind};
 
+use super::address;
 use super::data_collection::DataCollection;
-use super::{LoadFault, address};
+use super::fault::LoadFault;
 use crate::definitions;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
