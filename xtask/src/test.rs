@@ -27,7 +27,9 @@ pub fn run(matrix: bool) -> Result<()> {
     // The same packages are selected as for the tests, so that dependencies are compiled only once.
     cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
     let tests = if has("nextest") {
-        let profile = if std::env::var_os("CI").is_some() {
+        let profile = if matrix {
+            "matrix"
+        } else if std::env::var_os("CI").is_some() {
             "ci"
         } else {
             "default"
