@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bson::{Document, doc};
 use headwater_tests::bank::latency::{Latencies, Span};
 use headwater_tests::divergence::{DIFFERENCES, caught_up, diverged, fill, finds_nothing, on_a_shard, repair};
-use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, filler_data};
+use headwater_tests::{
+    Headwater, Process, ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, filler_data,
+};
 use tokio::time::{Instant, sleep};
 
 #[tokio::main]
@@ -74,13 +76,15 @@ async fn soak(version: &str, span: Duration) -> Result<String> {
     ))
 }
 
-/// Alternates comparisons with pauses of the same length. Headwater has a lower priority than the servers, as if it had
-/// a machine of its own; the secondary that is read shares its cores with the primary.
+/// Measures twice: with all processes on all cores, and with a core of their own for the secondary that is read and for
+/// Headwater, which stands in for other machines. Headwater has a lower priority than the servers.
 async fn latency(version: &str, span: Duration) -> Result<String> {
     let env = TestEnvironment::new().await?;
     let source = env
         .replica_set(ReplicaSetSpec::three(version).not_replayable().cache_mib(1024))
         .await?;
+    let read = (source.primary().await? + 1) % 3;
+    let uri = reading(&source, read).await?;
     filler_data::fill(source.client(), 150_000, 1000).await?;
     let mut headwater = env
         .headwater()?
@@ -88,16 +92,57 @@ async fn latency(version: &str, span: Duration) -> Result<String> {
         .with_agent_flags(&["--limit-rate", "21MB"]);
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
-    headwater
-        .json(&["deployment", "add", "default", "--uri", &source.uri()])
-        .await?;
+    headwater.json(&["deployment", "add", "default", "--uri", &uri]).await?;
     caught_up(&headwater, &source).await?;
+    let together = alternate(&headwater, &source, span / 2).await?;
+    for member in 0..3 {
+        pin(
+            source.member(member).process().context("a member has ended")?,
+            usize::from(member == read),
+        )?;
+    }
+    pin(headwater.daemon()?, 1)?;
+    pin(headwater.agent()?, 1)?;
+    let apart = alternate(&headwater, &source, span / 2).await?;
+    Ok(format!("\non the same cores: {together}\non separate cores: {apart}"))
+}
+
+/// Tags a member, and returns the connection string with which an agent reads only that one.
+async fn reading(source: &ReplicaSet, member: usize) -> Result<String> {
+    let admin = source.client().database("admin");
+    let mut reply = admin.run_command(doc! { "replSetGetConfig": 1 }).await?;
+    let config = reply.get_document_mut("config")?;
+    config.insert("version", config.get_i32("version")? + 1);
+    let tagged = config.get_array_mut("members")?[member].as_document_mut();
+    tagged.context("no member")?.insert("tags", doc! { "use": "backup" });
+    admin.run_command(doc! { "replSetReconfig": config.clone() }).await?;
+    Ok(format!(
+        "{}&readPreference=secondary&readPreferenceTags=use:backup",
+        source.uri()
+    ))
+}
+
+fn pin(process: &Process, core: usize) -> Result<()> {
+    let arguments = [
+        "--all-tasks",
+        "--pid",
+        "--cpu-list",
+        &core.to_string(),
+        &process.id().to_string(),
+    ];
+    let pinned = std::process::Command::new("taskset").args(arguments).output()?;
+    ensure!(pinned.status.success(), "{}", String::from_utf8_lossy(&pinned.stderr));
+    Ok(())
+}
+
+/// Alternates comparisons with pauses of the same length, and compares the writes in them.
+async fn alternate(headwater: &Headwater, source: &ReplicaSet, span: Duration) -> Result<String> {
     let (latencies, began) = (Latencies::default(), Instant::now());
     let (mut spans, mut bytes): (Vec<Span>, u64) = (Vec::new(), 0);
     let stretches = async {
         while began.elapsed() < span {
             let from = Instant::now();
-            bytes += finds_nothing(&headwater, "default").await?["bytes"]
+            bytes += finds_nothing(headwater, "default").await?["bytes"]
                 .as_u64()
                 .context("no bytes")?;
             spans.push((from, Instant::now()));
@@ -107,7 +152,7 @@ async fn latency(version: &str, span: Duration) -> Result<String> {
     };
     tokio::select! {
         ended = stretches => ended?,
-        ended = write(&source, &latencies) => ended?,
+        ended = write(source, &latencies) => ended?,
     }
     let seconds: f64 = spans.iter().map(|(from, to)| (*to - *from).as_secs_f64()).sum();
     let (with, without) = latencies.within(&spans);
