@@ -372,7 +372,7 @@ pub enum Command {
         /// The number of the check.
         number: u64,
         /// The progress.
-        standing: CheckProgress,
+        standing: Box<CheckProgress>,
     },
     /// Reports the progress of the scrub cycle, which reads the whole store in daily parts.
     #[serde(rename = "SetPass")]

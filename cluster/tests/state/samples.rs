@@ -294,7 +294,7 @@ pub fn update_check(number: u64, state: CheckState) -> Command {
         set: set(),
         epoch: Epoch(1),
         number,
-        standing,
+        standing: Box::new(standing),
     }
 }
 

@@ -223,7 +223,7 @@ impl Run {
             set: self.set.id.clone(),
             epoch: record.epoch,
             number: self.number,
-            standing: self.standing.clone(),
+            standing: Box::new(self.standing.clone()),
         };
         submit(&self.set.ctx.control, command).await?;
         Ok(())
