@@ -109,7 +109,7 @@ impl Comparer {
     /// Compares a range.
     pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), Fault> {
         let (namespace, most) = (&ranges.of.namespace, limits::COMPARED_RANGE_MAX_DOCUMENTS as u64);
-        // With half of the limit, a range that exceeds it at the source has not merely grown since the head's position.
+        // The other half of the limit is for documents that only the source has.
         if range.digest.documents > most / 2 {
             self.position.has_gaps = true;
             let count = range.digest.documents;

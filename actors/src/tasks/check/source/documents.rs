@@ -25,7 +25,17 @@ pub(super) async fn suspects(sides: &Sides, ranges: &Ranges, range: &Range) -> R
     let read = |wanted: Wanted| sides.source(ComparedMember::Secondary, ranges.at, ranges.of.read(wanted));
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
-        Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => return Ok(None),
+        Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => {
+            if source.until <= ranges.at {
+                return Ok(None);
+            }
+            // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
+            sides.reach(source.until).await?;
+            let (namespace, name) = (&ranges.of.namespace, sides.set.id.deployment());
+            return Err(Fault::Retry(format!(
+                "{namespace} has far more documents there; unless they are being loaded, run `headwater deployment resync {name}`"
+            )));
+        }
         Some(source) if source.digest != range.digest => read(Wanted::Fingerprints(range.bounds.clone())).await?,
         _ => None,
     };
