@@ -60,7 +60,8 @@ async fn soak(version: &str, span: Duration) -> Result<String> {
     let (began, mut comparisons, mut documents) = (Instant::now(), 0, 0);
     while began.elapsed() < span {
         sleep(Duration::from_secs(15)).await;
-        let view = finds_nothing(&headwater, "default").await?;
+        let view = finds_nothing(&headwater, "default").await;
+        let view = view.with_context(|| headwater.log_tail("daemon"))?;
         documents += view["documents"].as_u64().context("no count")?;
         comparisons += 1;
     }

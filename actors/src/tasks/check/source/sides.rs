@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_head::{Head, Repair};
 use headwater_model::Ts;
+use headwater_protocol::agent::StreamFault;
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember, ContentDigest};
 use tokio::sync::oneshot::Receiver;
 
@@ -106,15 +107,36 @@ impl Sides {
             })),
             Some((CompareOutcome::Gone, _)) => Ok(None),
             Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
-            Some((CompareOutcome::Reading, _)) | None => Err(Fault::Retry(format!(
-                "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
-                AGENT_WITHIN.as_secs()
-            ))),
+            Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
         }
     }
+}
+
+/// Why an order got no report. An agent that has lost its source takes no orders, and reports that fault instead.
+fn unanswered(reported: Option<StreamFault>) -> Fault {
+    Fault::Retry(match reported {
+        Some(fault) => fault.to_string(),
+        None => format!(
+            "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
+            AGENT_WITHIN.as_secs()
+        ),
+    })
 }
 
 /// The fault for BSON that cannot be compared.
 pub(super) fn malformed(error: impl std::fmt::Display) -> Fault {
     Fault::Blocked(format!("a document cannot be compared: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_without_its_source_is_not_called_absent() {
+        let detail = "connection refused".to_owned();
+        let lost = unanswered(Some(StreamFault::Unreachable { detail }));
+        assert_eq!(lost.to_string(), "source not reachable: connection refused");
+        assert!(unanswered(None).to_string().starts_with("no agent"));
+    }
 }
