@@ -178,7 +178,9 @@ impl Writer {
         let namespace = format!("{}.{}", self.database().name(), self.collection_name());
         let operations = vec![
             doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020), "by": "applyOps" } },
-            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.gen_range(0..60) },
+            // No other operation adds fields to these documents. During an initial sync that could change the order of
+            // their fields: see "Known limit" in `docs/OPLOG.md`.
+            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.gen_range(3000..3060) },
             "o": { "$set": { "by": "applyOps", "o.p": self.rng.gen_range(0..9) } } },
             doc! { "op": "d", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020) } },
         ];
