@@ -10,7 +10,7 @@ mod tests;
 mod trim;
 mod unknown;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -65,6 +65,8 @@ pub struct Head {
     collections: BTreeMap<CollectionUuid, Collection>,
     /// `None`: documents of all collections are kept. See [`Head::open_part`].
     keep_documents: Option<Keep>,
+    /// `None`: all documents are changed. See [`Head::follow_only`].
+    followed: Option<BTreeSet<DocumentKey>>,
     /// Counts of users' data; see [`Head::live`].
     live: Live,
     /// Which collections users empty on purpose; see [`Head::expect_purges`].
@@ -104,6 +106,7 @@ impl Head {
             consistent_from: None,
             collections: BTreeMap::new(),
             keep_documents: None,
+            followed: None,
             live: Live::default(),
             purges: None,
             memory: 0,

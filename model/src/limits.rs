@@ -166,6 +166,10 @@ pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
 pub const PAST_INSTANTS_KEPT: usize = 8;
 /// Memory of one such instant, enough for several hundred thousand small updates. A larger one is built for each request.
 pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
+/// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
+pub const INDEXED_KEYS_MAX: usize = 16;
+/// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
+pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
 /// Writes of a rewind in one command: few enough that the answer has space for an error about each.
 pub const REWIND_BATCH_WRITES: usize = 1000;
 /// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.

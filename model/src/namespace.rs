@@ -40,6 +40,11 @@ impl Namespace {
         self.db == "config" && self.coll.starts_with("system.")
     }
 
+    /// Whether its documents define something: views, accounts, settings, routing tables.
+    pub fn holds_definitions(&self) -> bool {
+        self.coll == "system.views" || matches!(self.db.as_str(), "admin" | "config") && self.is_kept()
+    }
+
     /// Whether a backup keeps the documents of this namespace, by the table in `docs/OPLOG.md`, "Namespaces".
     ///
     /// Only for the result of applied oplog entries, never for an entry: a rename can turn a temporary collection into

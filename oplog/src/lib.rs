@@ -12,6 +12,7 @@ pub mod key;
 pub mod raw;
 pub mod record;
 pub mod source;
+pub mod touched;
 pub mod validate;
 pub mod version;
 

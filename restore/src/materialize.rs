@@ -15,13 +15,13 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::{Count, Head, HeadError, HeadFault, Image, Keep};
 use headwater_model::{BlockId, CollectionUuid, Namespace, Optime, Ts, limits};
-use headwater_oplog::entry;
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
+use headwater_oplog::{entry, touched};
 use headwater_protocol::slices::documents;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
-use headwater_store::oplog_store::OplogStore;
+use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
 use crate::definitions;
 use crate::naming::Namespaces;
@@ -157,6 +157,9 @@ pub enum Extent {
     /// Like `Only`, and also the collections that have one of these names in the image or when they are created. No collection
     /// is counted, since that reads every block that changed.
     Named(Namespaces, BTreeSet<CollectionUuid>),
+    /// The documents with these keys in every collection, and those that define something. The replay leaves out the slices
+    /// that [`select`] found for these keys. A capped collection may still have a document that its server had removed.
+    Keys(BTreeSet<DocumentKey>, Skips),
 }
 
 impl Extent {
@@ -166,9 +169,19 @@ impl Extent {
     }
 }
 
-/// Whether the documents of a collection define something, such as views or accounts.
-fn defines(namespace: &Namespace) -> bool {
-    namespace.coll == "system.views" || matches!(namespace.db.as_str(), "admin" | "config") && namespace.is_kept()
+/// Selects the slices that a replay of the documents with these keys needs.
+pub async fn select(
+    oplog: &Arc<OplogStore>,
+    after: Optime,
+    until: Ts,
+    keys: &BTreeSet<DocumentKey>,
+) -> Result<Selection, StoreError> {
+    let keys: Vec<&[u8]> = keys
+        .iter()
+        .map(DocumentKey::as_bytes)
+        .chain([touched::EVERY_DOCUMENT])
+        .collect();
+    oplog.select(after, until, &keys, touched::keys).await
 }
 
 /// An instant, and what it is built from.
@@ -211,16 +224,23 @@ pub async fn materialize(
     let source_version = image.source_version.clone();
     let at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
-    let is_counted = !matches!(extent, Extent::Named(..));
+    let is_counted = !matches!(extent, Extent::Named(..) | Extent::Keys(..));
+    let mut skips = Skips::default();
     let mut head = match extent {
         Extent::Everything => Head::open(blocks.clone(), image).await?,
+        Extent::Keys(keys, unneeded) => {
+            skips = unneeded;
+            let mut head = Head::open(blocks.clone(), image).await?;
+            head.follow_only(keys);
+            head
+        }
         Extent::Only(wanted) => {
-            let keep: Keep = Box::new(move |uuid, namespace| wanted.contains(&uuid) || defines(namespace));
+            let keep: Keep = Box::new(move |uuid, namespace| wanted.contains(&uuid) || namespace.holds_definitions());
             Head::open_part(blocks.clone(), image, keep).await?
         }
         Extent::Named(names, wanted) => {
             let keep: Keep =
-                Box::new(move |uuid, name| names.contains(name) || wanted.contains(&uuid) || defines(name));
+                Box::new(move |uuid, name| names.contains(name) || wanted.contains(&uuid) || name.holds_definitions());
             Head::open_part(blocks.clone(), image, keep).await?
         }
     };
@@ -230,7 +250,7 @@ pub async fn materialize(
         if tip < until {
             return Err(MaterializeFault::OplogEnds { tip, until });
         }
-        apply(&mut head, oplog, until).await?;
+        apply(&mut head, oplog.read(at).skipping(skips), until).await?;
     }
     let undecided = match (prepared, oplog) {
         (Prepared::AtCommitTime, Some(oplog)) => decide(&mut head, oplog, until).await?,
@@ -256,8 +276,7 @@ pub async fn materialize(
     })
 }
 
-async fn apply(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<(), MaterializeFault> {
-    let mut reader = oplog.read(head.applied());
+async fn apply(head: &mut Head, mut reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
     while let Some(slice) = reader.next().await? {
         for raw in documents(&slice.payload) {
             let unreadable = |detail: String| MaterializeFault::Entry {

@@ -123,6 +123,7 @@ impl Run {
                     segment_bytes: 200_000,
                     min_slices: self.tuning.merge_slices,
                     keep_slices: 8,
+                    keys_of: None,
                 },
                 groom: GroomRules {
                     thresholds: Thresholds {

@@ -62,6 +62,7 @@ async fn filled() -> (MemoryObjects, Given) {
         segment_bytes: 1 << 20,
         min_slices: 2,
         keep_slices: 3,
+        keys_of: None,
     };
     oplog.merge_small(settings).await.unwrap();
     (objects, given)

@@ -34,6 +34,7 @@ const ALL: MergeSettings = MergeSettings {
     segment_bytes: 1 << 20,
     min_slices: 1,
     keep_slices: 1,
+    keys_of: None,
 };
 
 async fn last_positions(store: &Arc<OplogStore>, after: u32) -> Vec<headwater_model::Optime> {

@@ -21,6 +21,12 @@ impl Backup {
         let query = Query::new(request)?;
         let subject = self.subject(name, &options).await?;
         answer(&self.node.past_reads, subject, &options, |reading, out| async move {
+            if let Some(keys) = query.keys(None) {
+                let dataset = reading.open_keys(&at, &query.namespace, &keys).await?;
+                if query.keys(Some(&dataset)) == Some(keys) {
+                    return query.run(&dataset, &out).await;
+                }
+            }
             let dataset = reading.open(&at, &Namespaces::One(query.namespace.clone())).await?;
             query.run(&dataset, &out).await
         })

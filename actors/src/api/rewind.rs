@@ -17,7 +17,7 @@ use crate::base::archive::ArchiveStream;
 use crate::replica_set::ReplicaSetContext;
 use crate::restores::Names;
 use crate::restores::past::answer::answer;
-use crate::restores::past::reading::{Reading, latest};
+use crate::restores::past::reading::{Reading, Subject, latest};
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -55,16 +55,16 @@ impl Backup {
     ) -> Result<(), Refusal> {
         let live = LiveCollection::new(&request.uri, namespace.clone()).await?;
         let uuid = live.uuid().await?;
-        let set = self.caught_up(id, live.last_write().await?).await?;
+        let subject = Subject::Set(self.caught_up(id, live.last_write().await?).await?);
         let names = Namespaces::One(namespace.clone());
         let rewind = Rewind {
             namespace,
-            wanted: reading.open_set(&set, &request.to, &names).await?,
+            wanted: reading.open_of(&subject, &request.to, &names, None).await?,
             keep_newer: match &request.keep_newer {
-                Some(at) => Some(reading.open_set(&set, at, &names).await?),
+                Some(at) => Some(reading.open_of(&subject, at, &names, None).await?),
                 None => None,
             },
-            present: reading.open_set(&set, &At::Latest, &names).await?,
+            present: reading.open_of(&subject, &At::Latest, &names, None).await?,
             only: request.only,
         };
         for remark in rewind.check(uuid).await? {

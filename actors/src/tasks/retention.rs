@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::command::RestoreProgress;
+use headwater_cluster::levels::Level;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
 use headwater_model::{Incarnation, Optime, SnapshotId};
+use headwater_oplog::touched;
 use headwater_protocol::agent::RefusalKind;
 use headwater_store::objects::StoreError;
-use headwater_store::oplog_store::OplogStore;
+use headwater_store::oplog_store::{MergeSettings, OplogStore};
 use tokio::time::Instant;
 
 use crate::base::submit::submit;
@@ -144,7 +146,12 @@ impl RetentionWork {
         if let Some(floor) = floor.filter(|floor| start < *floor) {
             oplog.trim(floor).await?;
         }
-        while oplog.merge_small(self.set.ctx.tuning.merge).await?.slices > 0 {}
+        let merge = MergeSettings {
+            // Daemons below level 2 cannot read a segment with a key index.
+            keys_of: (state.level > Level::FIRST).then_some(touched::keys),
+            ..self.set.ctx.tuning.merge
+        };
+        while oplog.merge_small(merge).await?.slices > 0 {}
         self.trim_after_holds(record, &oplog, &plan.oplog_unneeded).await
     }
 

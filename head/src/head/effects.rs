@@ -58,7 +58,7 @@ impl Head {
         if let Some(repair) = self.repair.upgrade() {
             repair.lock().follow(subject(&effect), &effect);
         }
-        if self.is_counted(&effect) {
+        if self.ignores(&effect) || self.is_counted(&effect) {
             return Ok(());
         }
         match effect {

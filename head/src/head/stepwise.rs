@@ -1,10 +1,12 @@
 //! For readers that look at a head between the effects of one entry, or compare two heads.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_model::{CollectionUuid, Optime};
 use headwater_oplog::effect::Effect;
 use headwater_oplog::interpret::Interpreter;
+use headwater_oplog::key::DocumentKey;
 use headwater_store::blocks::Blocks;
 
 use super::{Begin, Head};
@@ -21,6 +23,26 @@ impl Head {
     /// Applies one effect of the entry at `at`. [`Head::applied`] does not move, so no image may be made of this head.
     pub fn apply_one(&mut self, at: Optime, effect: Effect) -> Result<(), HeadFault> {
         self.apply_effects(at, &mut vec![effect])
+    }
+
+    /// Ignores all further changes of documents with other keys, except of those that define something. Such documents
+    /// are then out of date and must not be read, and no image may be made of this head.
+    pub fn follow_only(&mut self, keys: BTreeSet<DocumentKey>) {
+        self.followed = Some(keys);
+    }
+
+    pub(super) fn ignores(&self, effect: &Effect) -> bool {
+        let Some(followed) = &self.followed else { return false };
+        let (Effect::Put { collection, key, .. }
+        | Effect::Change { collection, key, .. }
+        | Effect::Delete { collection, key, .. }) = effect
+        else {
+            return false;
+        };
+        !followed.contains(key)
+            && self
+                .collection(*collection)
+                .is_none_or(|known| !known.namespace().holds_definitions())
     }
 
     /// The blockstore of its layers.

@@ -8,6 +8,8 @@ use headwater_protocol::slices::OplogSliceHeader;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::memory_blocks::MemoryBlocks;
 
+use headwater_store::oplog_store::MergeSettings;
+
 use super::*;
 
 fn at(n: u32) -> Optime {
@@ -322,4 +324,81 @@ fn the_clustered_index_is_marked_as_list_indexes_does() {
     let mut other = doc! { "v": 2, "key": { "_id": 1, "a": 1 }, "name": "other" };
     super::mark_clustered(&mut other);
     assert!(!other.contains_key("clustered"));
+}
+
+/// Adds 300 slices that insert, update and delete 19 documents. The first hundred are merged without a key index, the
+/// next hundred with one.
+async fn with_changes() -> Backup {
+    let backup = backup(doc! {}).await;
+    for n in 21..=320 {
+        let id = -i64::from(2 + n % 19);
+        let change = match n / 19 % 3 {
+            0 => entry(n, "d", doc! { "_id": id }),
+            1 => entry(n, "i", doc! { "_id": id, "n": n }),
+            _ => {
+                let delta = entry(n, "u", doc! { "$v": 2, "diff": { "i": { "m": n } } });
+                let mut update: Document = bson::deserialize_from_slice(&delta).unwrap();
+                update.insert("o2", doc! { "_id": id });
+                raw(&update)
+            }
+        };
+        let rename = entry(n, "c", doc! { "renameCollection": "shop.c", "to": "shop.d" });
+        append(&backup.oplog, &[(n, if n == 160 { rename } else { change })]).await;
+        if [120, 130, 170, 220].contains(&n) {
+            let keys_of = (n > 120).then_some(touched::keys as _);
+            let all = MergeSettings {
+                min_slices: 1,
+                keep_slices: 1,
+                keys_of,
+                ..MergeSettings::default()
+            };
+            assert!(backup.oplog.merge_small(all).await.unwrap().slices > 0);
+        }
+    }
+    backup
+}
+
+fn key(id: i32) -> DocumentKey {
+    DocumentKey::of_document(&raw(&doc! { "_id": id })).unwrap()
+}
+
+#[test]
+fn a_replay_of_one_key_gives_the_document_of_a_whole_replay() {
+    run(async {
+        let backup = with_changes().await;
+        for until in (100..=320).step_by(5).flat_map(|n| [Ts::new(n, 0), Ts::new(n, 1)]) {
+            let whole = backup.at(until).await.unwrap();
+            for key in [-2, -9, -20, 1].map(key) {
+                let keys = BTreeSet::from([key.clone()]);
+                let skips = select(&backup.oplog, at(5), until, &keys).await.unwrap().skips;
+                let one = backup
+                    .part(until, Prepared::AtEntry, Extent::Keys(keys, skips))
+                    .await
+                    .unwrap();
+                let shown = async |data: &PointInTimeData| {
+                    (
+                        data.collections[0].namespace.clone(),
+                        data.head.get(UUID, &key).await.unwrap(),
+                    )
+                };
+                assert_eq!(shown(&one).await, shown(&whole).await, "{key:?} at {until}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_replay_of_one_key_reads_its_slices_commands_and_segments_without_an_index() {
+    run(async {
+        let oplog = with_changes().await.oplog;
+        let selection = select(&oplog, at(100), at(320).ts, &[key(-2)].into()).await.unwrap();
+        assert_eq!(selection.unindexed, 1);
+        let (mut reader, mut read) = (oplog.read(at(100)).skipping(selection.skips), Vec::new());
+        while let Some(slice) = reader.next().await.unwrap() {
+            read.push(slice.header.last.ts.seconds());
+        }
+        let is_needed = |n: &u32| *n < 120 || n.is_multiple_of(19) || [160, 320].contains(n);
+        assert_eq!(read, (101..=320).filter(is_needed).collect::<Vec<_>>());
+        assert_eq!(oplog.verify().await.unwrap().broken, None);
+    });
 }

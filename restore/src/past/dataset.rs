@@ -116,6 +116,11 @@ impl Dataset {
         part.data.head().collection(part.uuid)
     }
 
+    /// Whether a collection is capped.
+    pub fn is_capped(&self, name: &Namespace) -> bool {
+        self.definition(name).is_some_and(Collection::is_capped)
+    }
+
     /// Like [`Dataset::definition`], with a refusal that says what else has the name.
     pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, Refusal> {
         if let Some(collection) = self.definition(name) {

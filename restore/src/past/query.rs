@@ -1,9 +1,10 @@
 //! Finds the documents of one collection that match a filter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{RawDocument, RawDocumentBuf};
-use headwater_model::Namespace;
+use headwater_model::{Namespace, limits};
+use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{PastLine, QueryRequest};
@@ -74,6 +75,20 @@ impl Query {
             projection: request.projection.as_deref().map(projection).transpose()?,
             sort: sort.filter(|sort| !sort.is_by_id() && !request.count),
         })
+    }
+
+    /// The keys of all documents that can match, if the filter names a few values of `_id`. The collation of the collection
+    /// can widen them, so the answer without a `dataset` is a guess.
+    pub fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
+        let collection = dataset.and_then(|dataset| dataset.definition(&self.namespace));
+        let collation = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
+        let ranges = self.compile(collation).ok()?.filter.id_ranges();
+        let points = ranges
+            .into_iter()
+            .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
+        points
+            .collect::<Option<BTreeSet<_>>>()
+            .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
     }
 
     /// Sends the documents, and then their number.

@@ -2,7 +2,6 @@
 //! names that they had then, and nothing that a migration between shards wrote.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_head::{Collection, Head};
@@ -14,7 +13,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::Operation;
-use headwater_store::oplog_store::{OplogReader, OplogStore};
+use headwater_store::oplog_store::OplogReader;
 
 use super::meter::Meter;
 use super::unreadable;
@@ -80,10 +79,10 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Replays the entries after `start`, which must have all documents unless none are followed.
+    /// Replays the entries after `start`, which must have the documents that are followed. `reader` begins there.
     pub fn new(
         start: PointInTimeData,
-        oplog: &Arc<OplogStore>,
+        reader: OplogReader,
         until: Ts,
         interest: &'a Interest,
         meter: &'a Meter,
@@ -93,7 +92,7 @@ impl<'a> Replay<'a> {
             interest,
             meter,
             interpreter: head.interpreter(),
-            reader: oplog.read(head.applied()),
+            reader,
             until,
             unread: Bytes::new(),
             position: head.applied(),

@@ -47,6 +47,18 @@ pub struct SegmentRef {
     /// Whether the segments between the previous one and this one were removed because they were no longer needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_gap: bool,
+    /// Its key index; `None` for a segment of version 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<KeyIndexRef>,
+}
+
+/// The key index within a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyIndexRef {
+    /// The offset of its first byte.
+    pub offset: u64,
+    /// The number of its pages.
+    pub pages: u32,
 }
 
 /// The content of `manifest/<number>`.

@@ -5,6 +5,7 @@
 //! | `<ts>-<term>` | the slice after this position: named by its predecessor, so that a position has one successor |
 //! | `manifest/<number>` | record: start of the oplog and its segments; the one with the highest number counts |
 //! | `segment/<number>-<previous>-<last>` | slices merged for the manifest of this number |
+//! | `segment/<number>-<previous>-<last>.2` | the same with a key index |
 //!
 //! All numbers are 16 hexadecimal digits, a term as two's complement, so that names sort as positions do.
 

@@ -8,7 +8,8 @@
 
 use headwater_model::{Optime, limits};
 
-use super::index::{ChainPosition, Index, Manifest, SegmentRef};
+use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
+use super::key_index::{self, KeyHash, KeysOf};
 use super::{MANIFEST, OplogStore, keys, segment};
 use crate::json_record;
 use crate::objects::{Put, StoreError};
@@ -22,6 +23,8 @@ pub struct MergeSettings {
     pub min_slices: usize,
     /// How many of the newest slices are never merged.
     pub keep_slices: usize,
+    /// Finds the keys for the key index. `None` writes segments without one, which release 0.1.0 can read.
+    pub keys_of: Option<KeysOf>,
 }
 
 impl Default for MergeSettings {
@@ -30,6 +33,7 @@ impl Default for MergeSettings {
             segment_bytes: 24 * limits::MIB as u64,
             min_slices: 1024,
             keep_slices: 256,
+            keys_of: None,
         }
     }
 }
@@ -70,38 +74,28 @@ impl OplogStore {
         if run.len() < settings.min_slices.max(1) && !(full && run.len() > 1) {
             return Ok(Merged::default());
         }
-        let (frames, end) = self.read_run(&manifest, run).await?;
-        let previous = manifest.floor().after;
-        let bytes = segment::write(&frames, end.after);
-        let number = manifest.number + 1;
+        let (segment, bytes) = self.build_segment(&manifest, run, settings.keys_of).await?;
         let merged = Merged {
-            slices: frames.len() as u64,
-            bytes: bytes.len() as u64,
+            slices: segment.slices,
+            bytes: segment.size,
         };
-        drop(frames);
-        // The key says exactly which slices the segment contains, so an existing object has the same content.
-        let key = keys::segment(&self.folder, number, previous, end.after);
-        self.objects.put(&key, bytes).await?;
+        // The key says exactly which slices and version the segment has, so an existing object has the same content.
+        self.objects.put(&self.segment_key(&segment), bytes).await?;
         let mut next = manifest;
-        next.segments.push(SegmentRef {
-            number,
-            previous,
-            end,
-            size: merged.bytes,
-            slices: merged.slices,
-            follows_gap: false,
-        });
+        next.segments.push(segment);
         let won = self.publish(next).await?;
         self.clean().await?;
         Ok(if won { merged } else { Merged::default() })
     }
 
-    /// The frames of consecutive slices after the segments, verified and linked, and the end of the last.
-    async fn read_run(
+    /// Joins consecutive slices after the segments, verified and linked.
+    async fn build_segment(
         &self,
         manifest: &Manifest,
         run: Vec<Optime>,
-    ) -> Result<(Vec<(Optime, bytes::Bytes)>, ChainPosition), StoreError> {
+        keys_of: Option<KeysOf>,
+    ) -> Result<(SegmentRef, bytes::Bytes), StoreError> {
+        let mut keys = key_index::Builder::default();
         let mut end = manifest.floor().clone();
         let mut frames = Vec::with_capacity(run.len());
         for previous in run {
@@ -109,10 +103,26 @@ impl OplogStore {
             if previous != end.after || opened.header.previous_slice != end.slice {
                 return Err(self.broken(end.after, "its successor follows another slice"));
             }
+            if let Some(keys_of) = keys_of {
+                let entries = opened.frame.payload().map_err(|e| self.broken(previous, e))?;
+                keys.add(&KeyHash::of_slice(&entries, keys_of));
+            }
             end = opened.anchor();
             frames.push((previous, opened.frame.bytes().clone()));
         }
-        Ok((frames, end))
+        let (key_index, pages) = keys_of.map(|_| keys.finish()).unzip();
+        let offset = frames.iter().map(|(_, frame)| frame.len() as u64).sum();
+        let bytes = segment::write(&frames, &key_index.unwrap_or_default(), end.after);
+        let segment = SegmentRef {
+            number: manifest.number + 1,
+            previous: manifest.floor().after,
+            end,
+            size: bytes.len() as u64,
+            slices: frames.len() as u64,
+            follows_gap: false,
+            keys: pages.map(|pages| KeyIndexRef { offset, pages }),
+        };
+        Ok((segment, bytes))
     }
 
     /// Removes whole slices and segments before `keep_after`; every entry after it stays stored. Returns where the
@@ -228,6 +238,7 @@ impl OplogStore {
         self.refresh().await?;
         let manifest = self.read_index(|index| index.manifest.clone())?;
         let floor = manifest.floor().after;
+        self.unmerged_keys.lock().forget_before(floor);
         for previous in listing.slices.into_keys().filter(|previous| *previous < floor) {
             self.objects.delete(&keys::slice(&self.folder, previous)).await?;
         }

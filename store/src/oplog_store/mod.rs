@@ -12,11 +12,14 @@
 mod append;
 mod freed;
 pub mod index;
+mod key_index;
 mod keys;
 mod load;
 mod maintain;
 mod read;
 mod segment;
+mod select;
+mod skips;
 mod walk;
 
 use std::sync::Arc;
@@ -30,8 +33,11 @@ use crate::json_record;
 use crate::objects::{Objects, StoreError};
 pub use crate::slice_error::SliceError;
 use index::{ChainPosition, Index, Manifest};
+pub use key_index::KeysOf;
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
+pub use select::Selection;
+pub use skips::Skips;
 pub use walk::{Walk, Walked};
 
 const MANIFEST: &str = "oplog-manifest";
@@ -52,6 +58,7 @@ pub struct OplogStore {
     looked: Mutex<Option<Instant>>,
     /// Key and index of the segment that was read last.
     segment: Mutex<Option<(String, Arc<Vec<segment::Part>>)>>,
+    unmerged_keys: Mutex<select::UnmergedKeys>,
 }
 
 impl OplogStore {
@@ -85,6 +92,7 @@ impl OplogStore {
             maintaining: tokio::sync::Mutex::default(),
             looked: Mutex::default(),
             segment: Mutex::default(),
+            unmerged_keys: Mutex::default(),
         }
     }
 

@@ -12,6 +12,7 @@ use headwater_protocol::slices::{OplogSliceHeader, documents};
 
 use super::index::{SegmentRef, SliceLocation};
 use super::segment::{self, Part};
+use super::skips::Skips;
 use super::{OplogStore, keys};
 use crate::objects::StoreError;
 
@@ -97,6 +98,7 @@ pub struct OplogReader {
     sizes: VecDeque<u64>,
     /// The end of the last slice in `ahead`.
     started: Optime,
+    skips: Skips,
 }
 
 impl OplogStore {
@@ -112,6 +114,7 @@ impl OplogStore {
             ahead: FuturesOrdered::new(),
             sizes: VecDeque::new(),
             started: after,
+            skips: Skips::default(),
         }
     }
 
@@ -162,7 +165,8 @@ impl OplogStore {
     }
 
     pub(super) fn segment_key(&self, segment: &SegmentRef) -> String {
-        keys::segment(&self.folder, segment.number, segment.previous, segment.end.after)
+        let key = keys::segment(&self.folder, segment.number, segment.previous, segment.end.after);
+        if segment.keys.is_some() { key + ".2" } else { key }
     }
 
     /// The index of a segment; the last one that was read is cached.
@@ -243,6 +247,11 @@ impl OplogStore {
 }
 
 impl OplogReader {
+    /// Leaves out the slices that [`OplogStore::select`] found to be of no interest.
+    pub fn skipping(self, skips: Skips) -> OplogReader {
+        OplogReader { skips, ..self }
+    }
+
     /// The end of the last slice that was returned.
     pub fn position(&self) -> Optime {
         self.position
@@ -284,10 +293,12 @@ impl OplogReader {
         };
         self.sizes.pop_front();
         let slice = slice?;
-        if self
-            .checksum
-            .as_ref()
-            .is_some_and(|before| *before != slice.header.previous_slice)
+        let follows_last = self.skips.continues_after(self.position) == self.position;
+        if follows_last
+            && self
+                .checksum
+                .as_ref()
+                .is_some_and(|before| *before != slice.header.previous_slice)
         {
             return Err(self.store.broken(self.position, "its successor follows another slice"));
         }
@@ -299,6 +310,9 @@ impl OplogReader {
     /// Starts reads until enough of them are running.
     async fn read_ahead(&mut self) -> Result<(), StoreError> {
         while self.sizes.len() < AHEAD_SLICES && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
+            self.started = self.skips.continues_after(self.started);
+            self.planned
+                .drain(..self.planned.partition_point(|step| step.last <= self.started));
             if self.planned.is_empty() {
                 match self.store.plan(self.started).await {
                     Ok(steps) => self.planned.extend(steps),

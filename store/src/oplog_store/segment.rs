@@ -7,11 +7,12 @@
 //! | bytes | content |
 //! |---|---|
 //! | … | frames back to back |
+//! | … | in version 2: the key index (`key_index.rs`) |
 //! | 20 × n | per frame: its length (u32), the position before it: ts (u64), term (i64) |
 //! | 16 | the last position of the last frame |
 //! | 4 | n |
-//! | 8 | closing: `HWTNES` and the format version as u16, 1 |
-//! | 32 | BLAKE3 of everything from the index on |
+//! | 8 | closing: `HWTNES` and the format version as u16, 1 or 2 |
+//! | 32 | BLAKE3 of everything after the frames and the key index |
 
 use std::ops::Range;
 
@@ -19,6 +20,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use headwater_model::{Optime, Ts};
 
 const CLOSING: [u8; 8] = *b"HWTNES\x01\x00";
+const CLOSING_WITH_KEYS: [u8; 8] = *b"HWTNES\x02\x00";
 const ENTRY: usize = 20;
 const TAIL: usize = 16 + 4 + CLOSING.len() + 32;
 
@@ -53,12 +55,14 @@ pub fn end_len(slices: u64) -> u64 {
 }
 
 /// Joins frames into a segment. Each comes with the position before it; `last` is the last position of the last frame.
-pub fn write(frames: &[(Optime, Bytes)], last: Optime) -> Bytes {
+/// With an empty `key_index` the segment has version 1.
+pub fn write(frames: &[(Optime, Bytes)], key_index: &[u8], last: Optime) -> Bytes {
     let len = frames.iter().map(|(_, frame)| frame.len()).sum::<usize>() + frames.len() * ENTRY + TAIL;
-    let mut out = BytesMut::with_capacity(len);
+    let mut out = BytesMut::with_capacity(len + key_index.len());
     for (_, frame) in frames {
         out.put_slice(frame);
     }
+    out.put_slice(key_index);
     let index = out.len();
     for (previous, frame) in frames {
         out.put_u32_le(frame.len() as u32);
@@ -66,7 +70,11 @@ pub fn write(frames: &[(Optime, Bytes)], last: Optime) -> Bytes {
     }
     put_position(&mut out, last);
     out.put_u32_le(frames.len() as u32);
-    out.put_slice(&CLOSING);
+    out.put_slice(if key_index.is_empty() {
+        &CLOSING
+    } else {
+        &CLOSING_WITH_KEYS
+    });
     let checksum = blake3::hash(&out[index..]);
     out.put_slice(checksum.as_bytes());
     out.freeze()
@@ -86,7 +94,8 @@ fn position(bytes: &[u8]) -> Option<Optime> {
 pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentFault> {
     let tail = end.len().checked_sub(TAIL).ok_or(SegmentFault("too short"))?;
     let sealed = end.len() - 32;
-    if end[sealed - CLOSING.len()..sealed] != CLOSING {
+    let has_keys = end[..sealed].ends_with(&CLOSING_WITH_KEYS);
+    if !has_keys && !end[..sealed].ends_with(&CLOSING) {
         return Err(SegmentFault("it is incomplete, or written by a newer version"));
     }
     if blake3::hash(&end[..sealed]).as_bytes() != &end[sealed..] {
@@ -114,7 +123,8 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentFault> {
     let count = end[tail + 16..]
         .first_chunk::<4>()
         .map_or(0, |b| u32::from_le_bytes(*b));
-    if offset + end.len() as u64 != size || count as usize != parts.len() {
+    let key_bytes = size.checked_sub(offset + end.len() as u64);
+    if key_bytes.map(|bytes| bytes > 0) != Some(has_keys) || count as usize != parts.len() {
         return Err(SegmentFault("its length does not match its index"));
     }
     if let (Some(part), Some(last)) = (parts.last_mut(), position(&end[tail..])) {
@@ -138,6 +148,7 @@ mod tests {
                 (at(1), Bytes::from_static(b"one")),
                 (at(2), Bytes::from_static(b"four")),
             ],
+            &[],
             at(3),
         );
         let index = concat!(

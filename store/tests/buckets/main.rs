@@ -151,6 +151,7 @@ async fn a_slice_under_a_name_that_was_freed_is_not_acknowledged() {
             segment_bytes: 1 << 20,
             min_slices: 1,
             keep_slices: 1,
+            keys_of: None,
         };
         if freed_by_merging {
             assert_eq!(other.merge_small(all).await.unwrap().slices, 19);

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_model::Ts;
+use headwater_model::{Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::materialize::{Extent, PointInTimeData, Recorder};
+use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::dataset::Dataset;
 use headwater_restore::past::meter::Meter;
@@ -25,6 +26,9 @@ use crate::restores::inventory::image_ref;
 use crate::restores::materialize::materialize_from;
 use crate::restores::plan::{differed, oplog_of, plan_at};
 use crate::restores::whole::{Members, cluster_time};
+
+/// The keys of the documents that a request reads.
+pub type Keys = BTreeSet<DocumentKey>;
 
 /// What a request reads.
 pub enum Subject {
@@ -80,35 +84,57 @@ impl Reading {
 
     /// The subject at an instant, with the documents of some collections.
     pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, Refusal> {
-        let members = match &self.subject {
-            Subject::Set(set) => return self.open_set(set, at, names).await,
+        self.open_of(&self.subject, at, names, None).await
+    }
+
+    /// Like [`Reading::open`], for a reader of the documents with these keys. Other documents may be out of date.
+    pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, Refusal> {
+        let names = Namespaces::One(name.clone());
+        let dataset = self.open_of(&self.subject, at, &names, Some(keys)).await?;
+        // Before 5.0, only all inserts into a capped collection show which documents it has lost.
+        match dataset.is_capped(name) {
+            true => self.open(at, &names).await,
+            false => Ok(dataset),
+        }
+    }
+
+    /// Opens an instant of a subject, which may be a newer view of the request's own.
+    pub async fn open_of(
+        &self,
+        subject: &Subject,
+        at: &At,
+        names: &Namespaces,
+        keys: Option<&Keys>,
+    ) -> Result<Dataset, Refusal> {
+        let members = match subject {
+            Subject::Set(set) => return self.open_set(set, at, names, keys).await,
             Subject::Cluster(members) => members,
         };
         let at = cluster_time(members, at).await?;
         let plan = plan_at(&members.config, &at).await?;
-        let config = self.recall(&members.config, &plan, &Namespaces::Nothing).await?;
+        let config = self.recall(&members.config, &plan, &Namespaces::Nothing, None).await?;
         let routing = Routing::read(&config).await.map_err(Refusal::internal)?;
         let (mut shards, mut doubts) = (Vec::new(), Vec::from_iter(differed(&members.config, &plan)));
         for shard in routing.shards().keys() {
             let set = members.shard(shard)?;
             let plan = plan_at(set, &at).await?;
             doubts.extend(differed(set, &plan));
-            shards.push((shard.clone(), self.recall(set, &plan, names).await?));
+            shards.push((shard.clone(), self.recall(set, &plan, names, keys).await?));
         }
         let mut dataset = Dataset::of_cluster(plan.until, config, &routing, shards);
         dataset.doubts = doubts;
         Ok(dataset)
     }
 
-    /// Like [`Reading::open`], for one replica set.
-    pub async fn open_set(
+    async fn open_set(
         &self,
         set: &Arc<ReplicaSetContext>,
         at: &At,
         names: &Namespaces,
+        keys: Option<&Keys>,
     ) -> Result<Dataset, Refusal> {
         let plan = plan_at(set, at).await?;
-        let mut dataset = Dataset::of_replica_set(plan.until, self.recall(set, &plan, names).await?);
+        let mut dataset = Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, keys).await?);
         dataset.doubts.extend(differed(set, &plan));
         Ok(dataset)
     }
@@ -119,6 +145,7 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         names: &Namespaces,
+        keys: Option<&Keys>,
     ) -> Result<PointInTimeData, Refusal> {
         let key = (set.id.clone(), plan.clone(), names.clone());
         if let Some(data) = self
@@ -127,6 +154,9 @@ impl Reading {
             .and_then(|kept| kept.attach(self.repository(set, plan)))
         {
             return Ok(data);
+        }
+        if let Some(keys) = keys.filter(|_| !plan.is_whole_image()) {
+            return self.materialize_keys(set, plan, keys).await;
         }
         let recorder = Recorder::new(self.scratch.clone());
         let data = self.materialize(set, plan, names, recorder.clone()).await?;
@@ -158,6 +188,27 @@ impl Reading {
             return Ok(first);
         }
         replay(renamed).await
+    }
+
+    /// Replays only the slices that the key index names.
+    pub(super) async fn materialize_keys(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        keys: &Keys,
+    ) -> Result<PointInTimeData, Refusal> {
+        let oplog = set.stores(plan.incarnation()).await?.oplog;
+        let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
+        self.meter.add(selection.bytes).await;
+        let extent = Extent::Keys(keys.clone(), selection.skips);
+        Box::pin(materialize_from(
+            set,
+            plan,
+            self.repository(set, plan),
+            self.scratch.clone(),
+            extent,
+        ))
+        .await
     }
 
     /// The blocks of a plan's image.

@@ -8,6 +8,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{ChangesRequest, Operation, PastLine, VersionsRequest};
+use headwater_restore::materialize::select;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::Lines;
 use headwater_restore::past::bursts::Bursts;
@@ -15,6 +16,7 @@ use headwater_restore::past::replay::{Follow, Interest, Replay};
 use headwater_restore::past::stretches::{Stretch, stretches};
 use headwater_restore::past::versions::Versions;
 use headwater_restore::plan::restorable;
+use headwater_store::oplog_store::Selection;
 
 use super::reading::{Reading, Subject};
 use crate::replica_set::ReplicaSetContext;
@@ -41,7 +43,7 @@ impl Reading {
         let window = self.window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS, out);
         for (set, stretches) in window.await? {
             for stretch in &stretches {
-                let Some(mut replay) = self.start_replay(set, stretch, interest).await? else {
+                let Some(mut replay) = self.start_replay(set, stretch, interest, out).await? else {
                     continue;
                 };
                 while let Some(event) = replay.next().await? {
@@ -85,7 +87,7 @@ impl Reading {
         for (member, (set, stretches)) in window.iter().enumerate() {
             for stretch in stretches {
                 looks.entry(stretch.start.until).or_insert(None);
-                let Some(mut replay) = self.start_replay(set, stretch, &interest).await? else {
+                let Some(mut replay) = self.start_replay(set, stretch, &interest, out).await? else {
                     continue;
                 };
                 while let Some(event) = replay.next().await? {
@@ -102,7 +104,10 @@ impl Reading {
             }
         }
         for (at, operation) in looks {
-            match self.open(&At::Position(at.into()), &interest.namespaces).await {
+            match self
+                .open_keys(&At::Position(at.into()), name, &[key.clone()].into())
+                .await
+            {
                 Ok(dataset) => {
                     let document = dataset.by_key(name)?.get(key).await?.pop();
                     versions.add(at, window.len(), operation, document.as_deref())?;
@@ -130,19 +135,32 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         stretch: &Stretch,
         interest: &'a Interest,
+        out: &Lines,
     ) -> Result<Option<Replay<'a>>, Refusal> {
         if stretch.until == stretch.start.until {
             return Ok(None);
         }
-        let names = match interest.follow {
-            Follow::Nothing => Namespaces::Nothing,
-            Follow::Key(_) | Follow::Everything => Namespaces::All,
-        };
-        let start = self
-            .materialize(set, &stretch.start, &names, self.scratch.clone())
-            .await?;
         let oplog = set.stores(stretch.start.incarnation()).await?.oplog;
-        Ok(Some(Replay::new(start, &oplog, stretch.until, interest, &self.meter)))
+        let with = |names: &'static Namespaces| self.materialize(set, &stretch.start, names, self.scratch.clone());
+        let (start, selection) = match &interest.follow {
+            Follow::Nothing => (with(&Namespaces::Nothing).await?, Selection::default()),
+            Follow::Everything => (with(&Namespaces::All).await?, Selection::default()),
+            Follow::Key(key) => {
+                let keys = [key.clone()].into();
+                let start = self.materialize_keys(set, &stretch.start, &keys).await?;
+                let selection = select(&oplog, start.at(), stretch.until, &keys).await?;
+                (start, selection)
+            }
+        };
+        if selection.unindexed > 0 {
+            let (id, count) = (&set.id, selection.unindexed);
+            out.remark(format!(
+                "the search takes longer, because oplog segments of {id} are read whole: {count}. Release 0.1.0 wrote them \
+                 without a key index, or their index cannot be read; --since leaves out older ones"
+            )).await?;
+        }
+        let reader = oplog.read(start.at()).skipping(selection.skips);
+        Ok(Some(Replay::new(start, reader, stretch.until, interest, &self.meter)))
     }
 
     /// Chooses what is searched, and reports it with its gaps. Without `since` the search covers the last `seconds`.
