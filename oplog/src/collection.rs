@@ -1,6 +1,7 @@
 //! Changes of a collection's options and index specs, with the result that `listCollections` and `listIndexes` would
 //! show afterwards. Pure functions on raw documents; the code that applies [`crate::Effect`]s stores the results.
 
+mod canonical;
 mod fields;
 mod modify;
 mod series;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 
 use crate::raw::{self, BsonFault, Element, Writer, kind};
 
+pub use canonical::Canonical;
 pub use modify::{Modified, modified, with_pre_images};
 pub use series::{BUCKETS, Converted, SeriesForm, converted, is_time_series, names_buckets, shows_mixed_schema};
 

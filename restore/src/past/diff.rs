@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use headwater_head::Collection;
 use headwater_head::difference::Candidates;
-use headwater_model::Namespace;
+use headwater_model::{CollectionUuid, Namespace};
+use headwater_oplog::collection::Canonical;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
@@ -103,7 +104,7 @@ pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, o
     for name in chosen {
         let mut summary = CollectionDiff {
             namespace: name.to_string(),
-            definition: redefined(from.definition(name), to.definition(name)),
+            definition: redefined(from.definition(name).map(defined), to.definition(name).map(defined)),
             ..CollectionDiff::default()
         };
         let mut differences = Differences::new(name, from, to)?;
@@ -129,19 +130,25 @@ pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, o
     Ok(())
 }
 
+/// The UUID of a collection, with its options and indexes.
+pub(super) type Defined = (CollectionUuid, Canonical);
+
+pub(super) fn defined(collection: &Collection) -> Defined {
+    let indexes = collection.indexes().iter().map(AsRef::as_ref);
+    (collection.uuid(), Canonical::of(collection.options(), indexes))
+}
+
 /// What differs beside the documents.
-pub(super) fn redefined(old: Option<&Collection>, new: Option<&Collection>) -> Vec<String> {
+pub(super) fn redefined(old: Option<Defined>, new: Option<Defined>) -> Vec<String> {
     let (old, new) = match (old, new) {
         (Some(old), Some(new)) => (old, new),
         (None, _) => return vec!["created".to_owned()],
         (_, None) => return vec!["dropped".to_owned()],
     };
-    let indexes = |of: &Collection| of.indexes().iter().map(|spec| spec.to_vec()).collect::<BTreeSet<_>>();
-    let aspects = [
-        ("replaced", old.uuid() != new.uuid()),
-        ("options", old.options() != new.options()),
-        ("indexes", indexes(old) != indexes(new)),
-    ];
-    let differing = aspects.into_iter().filter(|(_, differs)| *differs);
-    differing.map(|(aspect, _)| aspect.to_owned()).collect()
+    let replaced = (old.0 != new.0).then_some("replaced");
+    replaced
+        .into_iter()
+        .chain(old.1.differing_parts(&new.1))
+        .map(str::to_owned)
+        .collect()
 }

@@ -14,7 +14,7 @@ use headwater_protocol::past::{Operation, PastLine, RewindView};
 
 use super::Lines;
 use super::dataset::{ByKey, Dataset};
-use super::diff::{Difference, Differences, redefined};
+use super::diff::{Difference, Differences, defined, redefined};
 use writes::Batch;
 
 pub use writes::LiveCollection;
@@ -107,7 +107,7 @@ impl Rewind {
             ));
         }
         let mut remarks = self.wanted.doubts.clone();
-        let aspects = redefined(Some(wanted), Some(present));
+        let aspects = redefined(Some(defined(wanted)), Some(defined(present)));
         if !aspects.is_empty() {
             remarks.push(format!(
                 "the definition of {name} differs too ({}), and stays as it is",

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use headwater_head::{Collection, Head, Repair};
 use headwater_model::{CollectionUuid, Namespace};
+use headwater_oplog::collection::Canonical;
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::comparison::{CompareRead, ComparedMember};
 
-use super::canonical::Canonical;
 use super::sides::{Sides, malformed};
 use crate::base::worker::Fault;
 

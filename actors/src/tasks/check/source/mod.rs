@@ -5,7 +5,6 @@
 //! order of their UUIDs. Each comparison continues where the last one ended, until everything was compared: that is a
 //! cycle.
 
-mod canonical;
 mod comparer;
 mod definitions;
 mod documents;

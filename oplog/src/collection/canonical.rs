@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use headwater_oplog::collection::index_name;
-use headwater_oplog::raw::{self, Element, kind};
+use crate::collection::index_name;
+use crate::raw::{self, Element, kind};
 
 /// Fields that servers set without an entry in the oplog, or that repeat something else.
 const IGNORED: [&[u8]; 5] = [
@@ -39,9 +39,10 @@ const CAPPED_STEP: u64 = 256;
 
 /// Each option and each index, by what it is and by its name.
 #[derive(Debug)]
-pub(super) struct Canonical(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
+pub struct Canonical(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
 
 impl Canonical {
+    /// The form of these options and index specs.
     pub fn of<'a>(options: &[u8], indexes: impl IntoIterator<Item = &'a [u8]>) -> Canonical {
         let mut settings = settings(options);
         if settings.contains_key(&b"timeseries"[..]) {
@@ -60,6 +61,16 @@ impl Canonical {
             .into_iter()
             .map(|(name, value)| (("option", name.to_vec()), value));
         Canonical(options.chain(indexes).collect())
+    }
+
+    /// Which of `options` and `indexes` differ.
+    pub fn differing_parts(&self, other: &Canonical) -> Vec<&'static str> {
+        let differs = |kind: &str| {
+            let mut keys = self.0.keys().chain(other.0.keys());
+            keys.any(|key| key.0 == kind && self.0.get(key) != other.0.get(key))
+        };
+        let parts = [("option", "options"), ("index", "indexes")].into_iter();
+        parts.filter(|(kind, _)| differs(kind)).map(|(_, part)| part).collect()
     }
 
     /// The first thing in which the source differs from this backup, for users.
