@@ -93,8 +93,8 @@ pub struct VersionsRequest {
     pub options: ReadOptions,
 }
 
-/// Compares two points in time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Compares two points in time, or one with the live database.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DiffRequest {
@@ -103,8 +103,13 @@ pub struct DiffRequest {
     pub namespaces: Vec<String>,
     /// The first point in time.
     pub from: At,
-    /// The second point in time.
+    /// The second point in time; `latest` with `to_source`.
     pub to: At,
+    /// Whether the live database is the second side. The daemon reads all documents of the collections there.
+    #[serde(default)]
+    pub to_source: bool,
+    /// The connection string for `to_source`; that of the deployment by default.
+    pub uri: Option<String>,
     /// Whether the documents that differ are returned too.
     #[serde(default)]
     pub show: bool,

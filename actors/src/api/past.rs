@@ -1,12 +1,15 @@
 //! Requests that read the past. Each is checked before its answer begins; later errors end the answer's stream.
 
 use headwater_model::DeploymentName;
+use headwater_protocol::admin::At;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{ChangesRequest, DiffRequest, QueryRequest, ReadOptions, VersionsRequest};
+use headwater_protocol::redact;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::live::LiveDatabase;
 use headwater_restore::past::query::Query;
-use headwater_restore::past::{diff, namespace, versions};
+use headwater_restore::past::{diff, namespace, source_diff, versions};
 
 use crate::api::backup::Backup;
 use crate::base::archive::ArchiveStream;
@@ -55,21 +58,46 @@ impl Backup {
         .await
     }
 
-    /// Compares two instants.
+    /// Compares two instants, or one with the live database.
     pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, Refusal> {
         let names = Namespaces::parse(&request.namespaces).map_err(Refusal::invalid)?;
         let subject = self.subject(name, &request.options).await?;
+        let (source, is_cluster) = (self.compared_source(name, &request)?, subject.is_cluster());
         answer(
             &self.node.past_reads,
             subject,
             &request.options,
             |reading, out| async move {
+                if let Some(uri) = source {
+                    let live = LiveDatabase::connect(&uri, is_cluster, "backup").await?;
+                    let from = reading.open(&request.from, &names).await?;
+                    return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
+                }
                 let from = reading.open(&request.from, &names).await?;
                 let to = reading.open(&request.to, &names).await?;
                 diff::run(&names, &from, &to, request.show, &out).await
             },
         )
         .await
+    }
+
+    /// The connection string of the live database, if a diff reads it.
+    fn compared_source(&self, name: &DeploymentName, request: &DiffRequest) -> Result<Option<String>, Refusal> {
+        let state = self.node.ctx.control.state();
+        match (request.to_source, &request.uri) {
+            (false, None) => Ok(None),
+            (false, Some(_)) => Err(Refusal::invalid("--to-uri needs --to source")),
+            _ if request.to != At::Latest => Err(Refusal::invalid("`to_source` needs `to` to be latest")),
+            (true, Some(uri)) => Ok(Some(uri.clone())),
+            (true, None) => {
+                let is_member = request.options.replica_set.is_some() && Names::of(&state, name).is_some();
+                let own = state.deployments.get(name).map(|deployment| deployment.uri.clone());
+                let own = own.filter(|uri| !is_member && !redact::is_withheld(uri));
+                own.map(Some).ok_or_else(|| {
+                    Refusal::invalid("the daemon has no connection string for this source; give --to-uri")
+                })
+            }
+        }
     }
 
     pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {

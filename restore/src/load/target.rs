@@ -9,8 +9,8 @@ use futures::TryStreamExt;
 use headwater_mongo::message;
 use headwater_mongo::shard_identity;
 use headwater_protocol::redact;
-use mongodb::Client;
 use mongodb::error::{Error, ErrorKind};
+use mongodb::{Client, Cursor};
 
 use super::address;
 use super::data_collection::DataCollection;
@@ -237,10 +237,14 @@ impl Target {
     }
 
     async fn listed_once(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
-        let cursor = self.client.database(db).run_cursor_command(command.clone()).await?;
-        let raw: Vec<RawDocumentBuf> = cursor.with_type().try_collect().await?;
+        let raw: Vec<RawDocumentBuf> = self.cursor(db, command.clone()).await?.try_collect().await?;
         let read = raw.iter().map(|document| definitions::decode(document.as_bytes()));
         read.collect::<Result<_, _>>().map_err(Error::custom)
+    }
+
+    /// Opens the cursor of a command, without a retry.
+    pub(crate) async fn cursor(&self, db: &str, command: Document) -> Result<Cursor<RawDocumentBuf>, Error> {
+        Ok(self.client.database(db).run_cursor_command(command).await?.with_type())
     }
 
     /// Whether a collection has no documents.

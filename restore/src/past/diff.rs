@@ -23,6 +23,19 @@ pub(super) struct Difference {
 }
 
 impl Difference {
+    /// Pairs the documents that have one key. Each side can have several, because `_id` is unique only within a shard.
+    pub fn between(key: &DocumentKey, mut before: Vec<Bytes>, mut after: Vec<Bytes>) -> Vec<Difference> {
+        before.retain(|old| after.extract_if(.., |new| new == old).count() == 0);
+        let pairs = 0..before.len().max(after.len());
+        pairs
+            .map(|_| Difference {
+                key: key.clone(),
+                before: before.pop(),
+                after: after.pop(),
+            })
+            .collect()
+    }
+
     /// The operation that leads from the first instant to the second.
     pub fn operation(&self) -> Operation {
         match (&self.before, &self.after) {
@@ -70,15 +83,7 @@ impl<'a> Differences<'a> {
         {
             // Layers in scratch storage are not metered, so nothing else may yield here.
             tokio::task::coop::consume_budget().await;
-            let (mut before, mut after) = (self.before.get(&key).await?, self.after.get(&key).await?);
-            before.retain(|old| after.extract_if(.., |new| new == old).count() == 0);
-            while !before.is_empty() || !after.is_empty() {
-                self.found.push(Difference {
-                    key: key.clone(),
-                    before: before.pop(),
-                    after: after.pop(),
-                });
-            }
+            self.found = Difference::between(&key, self.before.get(&key).await?, self.after.get(&key).await?);
         }
         Ok(self.found.pop())
     }
@@ -86,15 +91,7 @@ impl<'a> Differences<'a> {
 
 /// Sends a line for each collection that differs, after its documents if `show` is set.
 pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, out: &Lines) -> Result<(), Refusal> {
-    let chosen: BTreeSet<&Namespace> = from
-        .names()
-        .chain(to.names())
-        .filter(|name| names.contains(name))
-        .collect();
-    if chosen.is_empty() && *names != Namespaces::OfUsers {
-        let message = "--ns matches no collection at either instant; check its spelling";
-        return Err(Refusal::new(RefusalKind::NotFound, message));
-    }
+    let chosen = chosen(names, from.names().chain(to.names()))?;
     out.send(PastLine::From(from.at.into())).await?;
     out.send(PastLine::To(to.at.into())).await?;
     let earlier = if from.at <= to.at { from } else { to };
@@ -102,32 +99,70 @@ pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, o
         out.remark(doubt.clone()).await?;
     }
     for name in chosen {
-        let mut summary = CollectionDiff {
-            namespace: name.to_string(),
-            definition: redefined(from.definition(name).map(defined), to.definition(name).map(defined)),
-            ..CollectionDiff::default()
-        };
+        let mut report = Report::new(name, from, to.definition(name).map(defined), show, out);
         let mut differences = Differences::new(name, from, to)?;
         while let Some(difference) = differences.next().await? {
-            match difference.operation() {
-                Operation::Insert => summary.added += 1,
-                Operation::Delete => summary.removed += 1,
-                _ => summary.changed += 1,
-            }
-            if show {
-                let shown = DocumentDiff {
-                    namespace: summary.namespace.clone(),
-                    before: difference.before.as_deref().map(json::relaxed).transpose()?,
-                    after: difference.after.as_deref().map(json::relaxed).transpose()?,
-                };
-                out.send(PastLine::Difference(shown)).await?;
-            }
+            report.add(&difference).await?;
         }
-        if summary.added + summary.removed + summary.changed > 0 || !summary.definition.is_empty() {
-            out.send(PastLine::Collection(summary)).await?;
-        }
+        report.finish().await?;
     }
     Ok(())
+}
+
+/// The collections that are compared, of those that either side has.
+pub(super) fn chosen<'a>(
+    names: &Namespaces,
+    all: impl Iterator<Item = &'a Namespace>,
+) -> Result<BTreeSet<&'a Namespace>, Refusal> {
+    let chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
+    if chosen.is_empty() && *names != Namespaces::OfUsers {
+        let message = "--ns matches no collection on either side; check its spelling";
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    }
+    Ok(chosen)
+}
+
+/// Counts and sends the differences of one collection.
+pub(super) struct Report<'a> {
+    summary: CollectionDiff,
+    show: bool,
+    out: &'a Lines,
+}
+
+impl<'a> Report<'a> {
+    pub fn new(name: &Namespace, from: &Dataset, to: Option<Defined>, show: bool, out: &'a Lines) -> Self {
+        let summary = CollectionDiff {
+            namespace: name.to_string(),
+            definition: redefined(from.definition(name).map(defined), to),
+            ..CollectionDiff::default()
+        };
+        Report { summary, show, out }
+    }
+
+    pub async fn add(&mut self, difference: &Difference) -> Result<(), Refusal> {
+        match difference.operation() {
+            Operation::Insert => self.summary.added += 1,
+            Operation::Delete => self.summary.removed += 1,
+            _ => self.summary.changed += 1,
+        }
+        if !self.show {
+            return Ok(());
+        }
+        let shown = DocumentDiff {
+            namespace: self.summary.namespace.clone(),
+            before: difference.before.as_deref().map(json::relaxed).transpose()?,
+            after: difference.after.as_deref().map(json::relaxed).transpose()?,
+        };
+        self.out.send(PastLine::Difference(shown)).await
+    }
+
+    pub async fn finish(self) -> Result<(), Refusal> {
+        let summary = self.summary;
+        if summary.added + summary.removed + summary.changed == 0 && summary.definition.is_empty() {
+            return Ok(());
+        }
+        self.out.send(PastLine::Collection(summary)).await
+    }
 }
 
 /// The UUID of a collection, with its options and indexes.

@@ -33,11 +33,16 @@ impl Meter {
         })
     }
 
-    /// Counts bytes. It yields, so that a request can be stopped even while all its blocks come from a cache.
-    pub async fn add(&self, bytes: u64) {
+    /// Counts bytes.
+    pub fn count(&self, bytes: u64) {
         if self.read.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
             self.exceeded.notify_one();
         }
+    }
+
+    /// Counts bytes and yields, so that a request can be stopped even while all its blocks come from a cache.
+    pub async fn add(&self, bytes: u64) {
+        self.count(bytes);
         tokio::task::yield_now().await;
     }
 

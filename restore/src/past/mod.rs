@@ -1,7 +1,7 @@
 //! Reads the past of a deployment without restoring it.
 //!
 //! * [`dataset`]: a deployment at one instant, as its routers show it; [`query`] searches it, [`diff`] compares two.
-//! * [`rewind`]: writes the differences back to the source.
+//! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
 //! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
 //! * [`bursts`] and [`versions`]: what users see of those changes (pure).
 //! * [`meter`]: counts what a request reads.
@@ -12,10 +12,12 @@ pub mod bursts;
 pub mod dataset;
 pub mod diff;
 mod json;
+pub mod live;
 pub mod meter;
 pub mod query;
 pub mod replay;
 pub mod rewind;
+pub mod source_diff;
 pub mod stretches;
 pub mod versions;
 

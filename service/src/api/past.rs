@@ -18,7 +18,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/query", Restore, "query", "Finds documents at a point in time. Each line of the answer is a `PastLine`.", query),
         post("/api/v1/deployments/{name}/changes", Restore, "changes", "Searches the stored oplog for bursts of changes. Each line of the answer is a `PastLine`.", changes),
         post("/api/v1/deployments/{name}/versions", Restore, "history", "Lists the versions of a document. Each line of the answer is a `PastLine`.", versions),
-        post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time. Each line of the answer is a `PastLine`.", diff),
+        post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time, or one with the live database. Each line of the answer is a `PastLine`.", diff),
         post("/api/v1/deployments/{name}/rewind", Restore, "rewind", "Returns a collection at the source to an earlier state. Each line of the answer is a `PastLine`.", rewind),
     ]
 }

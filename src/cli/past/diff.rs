@@ -1,5 +1,7 @@
 //! `headwater diff`: compares two points in time.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{CollectionDiff, DiffRequest, DocumentDiff, PastLine};
@@ -10,16 +12,23 @@ use super::listing::{Listing, with_documents};
 use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
-use crate::cli::{complete, snapshot_id};
+use crate::cli::{complete, snapshot_id, typed, uri};
 use crate::client::Client;
 use crate::failure::Outcome;
 use crate::output::{Format, print, table};
 
-/// Compare two points in time.
+/// Not the variable of restores and rewinds: their target would be taken for the source.
+const URI: uri::Names = uri::Names {
+    file_flag: "--to-uri-file",
+    variable: "HEADWATER_LIVE_URI",
+};
+
+/// Compare two points in time, or one with the live database.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater diff shop --from -1h
-  headwater diff shop --from 15:20 --to 15:30 --ns shop.orders --show\n")]
+  headwater diff shop --from 15:20 --to 15:30 --ns shop.orders --show
+  headwater diff shop --from 15:20 --to source --ns shop.orders\n")]
 pub struct Diff {
     /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
@@ -27,10 +36,16 @@ pub struct Diff {
     /// First point in time, as for `headwater restore`
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     from: At,
-    /// Second point in time
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    /// Second point in time, or "source" to read the live database
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = second, add = complete::instants())]
     #[arg(default_value = "latest")]
-    to: At,
+    to: Second,
+    /// Where the daemon reaches the live database [default: HEADWATER_LIVE_URI, or the string of the deployment]
+    #[arg(long, value_name = "URI", value_parser = typed::text)]
+    to_uri: Option<String>,
+    /// The same from a file, which takes precedence; - for standard input
+    #[arg(long, value_name = "FILE")]
+    to_uri_file: Option<PathBuf>,
     /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
     #[arg(long, value_name = "PATTERN")]
     ns: Vec<String>,
@@ -41,14 +56,41 @@ pub struct Diff {
     limits: Limits,
 }
 
+/// The second side of a comparison.
+#[derive(Clone, Debug)]
+enum Second {
+    Instant(At),
+    Source,
+}
+
+fn second(text: &str) -> Result<Second, String> {
+    match text.trim().eq_ignore_ascii_case("source") {
+        true => Ok(Second::Source),
+        false => instant(text).map(Second::Instant),
+    }
+}
+
 impl Diff {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
+        let (to, to_source) = match self.to {
+            Second::Instant(at) => (at, false),
+            Second::Source => (At::Latest, true),
+        };
+        let given = self
+            .to_uri_file
+            .as_deref()
+            .map(uri::from_file)
+            .transpose()?
+            .or(self.to_uri);
+        let given = given.or_else(|| typed::variable(URI.variable).filter(|_| to_source));
         let request = DiffRequest {
             namespaces: self.ns,
             from: snapshot_id::of_instant(client, &source.deployment, self.from).await?,
-            to: snapshot_id::of_instant(client, &source.deployment, self.to).await?,
+            to: snapshot_id::of_instant(client, &source.deployment, to).await?,
+            to_source,
+            uri: given.map(|uri| URI.with_password(uri)).transpose()?,
             show: self.show,
             options: self.limits.options(&source),
         };

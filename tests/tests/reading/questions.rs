@@ -268,3 +268,54 @@ async fn a_diff_finds_what_differs_and_reads_little_else() -> Result<()> {
     )
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_diff_to_the_source_shows_what_the_backup_does_not_have() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let mut shop = Shop::start(&env, 500).await?;
+    // These stay as they are. The server orders the first by its collation, and the second has no index on `_id`.
+    for command in [
+        doc! { "create": "names", "collation": { "locale": "en" } },
+        doc! { "insert": "names", "documents": [{ "_id": "a" }, { "_id": "B" }, { "_id": 2.5 }] },
+        doc! { "create": "series", "timeseries": { "timeField": "at" } },
+        doc! { "insert": "series", "documents": [{ "at": bson::DateTime::from_millis(1) }] },
+        doc! { "create": "log", "capped": true, "size": 5000 },
+        doc! { "insert": "gone", "documents": [{}] },
+    ] {
+        shop.db.run_command(command).await?;
+    }
+    let (then, before) = (shop.mark().await?, shop.all().await?);
+    shop.headwater.agent()?.kill()?;
+    for command in [
+        doc! { "delete": "orders", "deletes": [{ "q": { "customer": 99 }, "limit": 0 }] },
+        doc! { "update": "orders", "updates": [{ "q": { "_id": 7 }, "u": { "$set": { "paid": true } } }] },
+        doc! { "insert": "orders", "documents": [{ "_id": -1 }, { "_id": 900 }] },
+        doc! { "createIndexes": "orders", "indexes": [{ "key": { "paid": 1 }, "name": "paid" }] },
+    ] {
+        shop.db.run_command(command).await?;
+    }
+    shop.rename("shop.gone", "shop.new").await?;
+
+    let (headwater, diff) = (&shop.headwater, format!("diff --from {then} --to source"));
+    let found = ask(headwater, &diff).await?;
+    let wanted = json!([
+        ["shop.gone", 0, 1, 0, ["dropped"]],
+        ["shop.new", 1, 0, 0, ["created"]],
+        ["shop.orders", 2, 5, 1, ["indexes"]]
+    ]);
+    assert_eq!(
+        pick(
+            &found["collections"],
+            &["namespace", "added", "removed", "changed", "definition"]
+        ),
+        wanted
+    );
+    let uri = format!("--to-uri {}", shop.source.uri());
+    let shown = ask(headwater, &format!("{diff} --ns shop.orders --show {uri}")).await?;
+    assert_eq!(
+        pick(&shown["documents"], &["before", "after"]),
+        differences(&before, &shop.all().await?)
+    );
+    refused(headwater, &format!("diff --from {then} {uri}"), 2, "needs --to source").await?;
+    refused(headwater, &format!("{diff} --ns shop.typo"), 4, "matches no collection").await
+}

@@ -47,6 +47,11 @@ impl Subject {
         }
     }
 
+    /// Whether it is a sharded cluster as a whole.
+    pub fn is_cluster(&self) -> bool {
+        matches!(self, Subject::Cluster(_))
+    }
+
     /// All replica sets, each once.
     pub(super) fn sets(&self) -> Vec<&Arc<ReplicaSetContext>> {
         let mut sets = vec![self.anchor()];
@@ -65,7 +70,7 @@ pub async fn latest(set: &ReplicaSetContext) -> Result<Ts, Refusal> {
 /// What one request reads with.
 pub struct Reading {
     pub(super) subject: Subject,
-    pub(super) meter: Arc<Meter>,
+    pub(crate) meter: Arc<Meter>,
     pub(super) scratch: Arc<dyn Blocks>,
     recent: Arc<Recent>,
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
