@@ -174,7 +174,8 @@ pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
 pub const REWIND_BATCH_WRITES: usize = 1000;
 /// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.
 pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
-/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second.
+/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
+/// or 20 seconds for the next entry of an idle member of a sharded cluster.
 pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;

@@ -1,12 +1,11 @@
 //! Rewinds a collection at the source. The order: the backup has caught up → plan → snapshot complete → first write.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{DeploymentName, Namespace, ReplicaSetId, SnapshotId, Ts, limits};
+use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts, limits};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_protocol::past::{PastLine, RewindRequest};
+use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::rewind::{LiveCollection, Rewind};
 use headwater_restore::past::{Lines, namespace};
@@ -14,10 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::backup::Backup;
 use crate::base::archive::ArchiveStream;
-use crate::replica_set::ReplicaSetContext;
 use crate::restores::Names;
 use crate::restores::past::answer::answer;
-use crate::restores::past::reading::{Reading, Subject, latest};
+use crate::restores::past::reading::{Reading, Subject};
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,33 +27,31 @@ impl Backup {
         if !request.only.iter().all(|operation| operation.is_of_document()) {
             return Err(Refusal::invalid("a rewind undoes only insert, update and delete"));
         }
-        if Names::of(&self.node.ctx.control.state(), name).is_some() {
-            let message = format!(
-                "{name} is a sharded cluster, which cannot be rewound; `headwater diff --show` prints the documents, and \
-                 `headwater restore --ns-include` restores the collection"
-            );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+        if request.options.replica_set.is_some() && Names::of(&self.node.ctx.control.state(), name).is_some() {
+            return Err(Refusal::invalid(format!(
+                "{name} is a sharded cluster, which is rewound as a whole; leave out the replica set"
+            )));
         }
         let options = request.options.clone();
         let subject = self.subject(name, &options).await?;
-        let (backup, id) = (self.clone(), subject.anchor().id.clone());
+        let (backup, name) = (self.clone(), name.clone());
         answer(&self.node.past_reads, subject, &options, |reading, out| async move {
-            backup.run_rewind(&id, collection, request, &reading, &out).await
+            backup.run_rewind(&name, collection, request, &reading, &out).await
         })
         .await
     }
 
     async fn run_rewind(
         &self,
-        id: &ReplicaSetId,
+        name: &DeploymentName,
         namespace: Namespace,
         request: RewindRequest,
         reading: &Reading,
         out: &Lines,
     ) -> Result<(), Refusal> {
-        let live = LiveCollection::new(&request.uri, namespace.clone()).await?;
+        let live = LiveCollection::connect(&request.uri, reading.subject.is_cluster(), namespace.clone()).await?;
         let uuid = live.uuid().await?;
-        let subject = Subject::Set(self.caught_up(id, live.last_write().await?).await?);
+        let subject = self.caught_up(name, &request.options, live.last_write().await?).await?;
         let names = Namespaces::One(namespace.clone());
         let rewind = Rewind {
             namespace,
@@ -77,20 +73,20 @@ impl Backup {
         if request.dry_run || view.insert + view.replace + view.delete == 0 {
             return Ok(());
         }
-        view.snapshot = Some(self.complete_snapshot(id.deployment()).await?.to_string());
+        view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
         out.send(PastLine::Rewind(view.clone())).await?;
         rewind.write(&live, view, out).await
     }
 
-    /// The replica set, once its backup has reached a position. It is opened again for each look, because a daemon that
+    /// The deployment, once its backup has reached a position. It is opened again for each look, because a daemon that
     /// does not own it sees the stores only as they were when it opened them.
-    async fn caught_up(&self, id: &ReplicaSetId, position: Ts) -> Result<Arc<ReplicaSetContext>, Refusal> {
+    async fn caught_up(&self, name: &DeploymentName, options: &ReadOptions, position: Ts) -> Result<Subject, Refusal> {
         let deadline = Instant::now() + Duration::from_secs(limits::REWIND_CATCH_UP_SECONDS);
         loop {
-            let set = self.to_read(id).await?;
-            let stored = latest(&set).await?;
+            let subject = self.subject(name, options).await?;
+            let stored = subject.latest().await?;
             if stored >= position {
-                return Ok(set);
+                return Ok(subject);
             }
             if Instant::now() > deadline {
                 let message = format!(

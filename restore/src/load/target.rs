@@ -10,6 +10,7 @@ use headwater_mongo::message;
 use headwater_mongo::shard_identity;
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
+use mongodb::options::{Acknowledgment, ReadPreference, WriteConcern};
 use mongodb::{Client, Cursor};
 
 use super::address;
@@ -299,6 +300,30 @@ impl Target {
             };
             patience.pause(failure).await?;
         }
+    }
+
+    /// Runs a write as a transaction of its own, without a retry. An answer with write errors has changed nothing.
+    pub(crate) async fn run_in_transaction(&self, db: &str, command: RawDocumentBuf) -> Result<Document, Error> {
+        let concern = WriteConcern::builder()
+            .w(Acknowledgment::Majority)
+            .w_timeout(MAJORITY_WITHIN)
+            .build();
+        let mut session = self.client.start_session().await?;
+        session
+            .start_transaction()
+            .write_concern(concern)
+            .selection_criteria(ReadPreference::Primary.into())
+            .await?;
+        let reply = self
+            .client
+            .database(db)
+            .run_raw_command(command)
+            .session(&mut session)
+            .await?;
+        if !reply.contains_key("writeErrors") {
+            session.commit_transaction().await?;
+        }
+        Ok(reply)
     }
 
     fn patience(&self) -> RetriedCommand<'_> {

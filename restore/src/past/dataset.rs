@@ -13,7 +13,7 @@ use headwater_query::KeyRange;
 
 use super::unreadable;
 use crate::materialize::PointInTimeData;
-use crate::routing::{CollectionPlacement, Routing, Table};
+use crate::routing::{CollectionPlacement, Routing, ShardKey, Table};
 use crate::source::views;
 
 /// A deployment at one instant.
@@ -114,6 +114,11 @@ impl Dataset {
     pub(super) fn definition(&self, name: &Namespace) -> Option<&Collection> {
         let part = self.parts(name).first()?;
         part.data.head().collection(part.uuid)
+    }
+
+    /// The shard key of a collection, if it is sharded.
+    pub(super) fn shard_key(&self, name: &Namespace) -> Option<&ShardKey> {
+        self.parts(name).first()?.table.as_deref().map(Table::key)
     }
 
     /// Whether a collection is capped.

@@ -69,6 +69,11 @@ pub struct Table {
 }
 
 impl Table {
+    /// The shard key.
+    pub fn key(&self) -> &ShardKey {
+        &self.key
+    }
+
     /// The shard that owns a document.
     pub fn owner(&self, document: &[u8]) -> Result<Option<&str>, BsonFault> {
         let key = self.key.of_document(document)?;

@@ -3,11 +3,12 @@
 //! Encoded keys compare byte by byte as the server compares shard keys: field by field, each as in an index without collation. A
 //! missing field counts as null; a hashed field counts as its hash, a 64-bit integer.
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::{self, BsonFault, kind};
+use headwater_oplog::raw::{self, BsonFault, Element, kind};
 
 use super::hash;
+use crate::definitions;
 
 /// The fields of `config.collections.key`, in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +54,17 @@ impl ShardKey {
             }
         }
         Ok(key)
+    }
+
+    /// The conditions by which a router finds the shard of a document, beside one on its `_id`.
+    pub fn conditions(&self, document: &[u8]) -> Result<Document, BsonFault> {
+        let mut conditions = Document::new();
+        for field in self.fields.iter().filter(|field| field.path[0] != "_id") {
+            let (kind, value) = at(document, &field.path)?;
+            let value = definitions::value(Element { kind, name: b"", value });
+            conditions.insert(field.path.join("."), doc! { "$eq": value });
+        }
+        Ok(conditions)
     }
 
     /// The encoded key of a chunk's bound. It has a value for each field in order; hashed fields are given by their hashes.

@@ -95,5 +95,5 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
         first.0,
         cluster.uri()
     );
-    refused(headwater, &rewind, 5, "sharded cluster").await
+    refused(headwater, &rewind, 5, "name a mongos").await
 }

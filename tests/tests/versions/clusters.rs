@@ -81,6 +81,18 @@ async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&
     Ok(targets)
 }
 
+/// Starts a mongos, adds the shards and stops the balancer.
+async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Client)> {
+    let mongos = Mongos::start(env, cluster.config()).await?;
+    let client = Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
+    for shard in cluster.shards() {
+        let address = format!("{}/{}", shard.name(), shard.member(0).address());
+        run(&client, "admin", doc! { "addShard": address }).await?;
+    }
+    run(&client, "admin", doc! { "balancerStop": 1 }).await?;
+    Ok((mongos, client))
+}
+
 /// The cluster has two shards: `sh0`, and either `sh1` or its config servers, which become a shard during the backup.
 async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<()> {
     if !is_long_run() {
@@ -90,17 +102,7 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     let env = TestEnvironment::new().await?;
     let mut cluster = Cluster::apart(&env, version, shards).await?;
     require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
-    let mongos = Mongos::start(&env, cluster.config()).await?;
-    let client = &Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
-    for shard in cluster.shards() {
-        run(
-            client,
-            "admin",
-            doc! { "addShard": format!("{}/{}", shard.name(), shard.member(0).address()) },
-        )
-        .await?;
-    }
-    run(client, "admin", doc! { "balancerStop": 1 }).await?;
+    let (mongos, ref client) = join(&env, &cluster).await?;
     insert(client, "other", "plain", 0..10).await?;
     // From now on the shard has a collection of DDL coordinators, which the agent may not read.
     run(
@@ -208,4 +210,71 @@ async fn a_cluster_of_8_0_comes_back_with_its_config_shard() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_8_3_comes_back_with_its_config_shard() -> Result<()> {
     a_cluster_comes_back("8.3.7", true).await
+}
+
+async fn a_collection_is_rewound(version: &str) -> Result<()> {
+    if !is_long_run() {
+        return Ok(());
+    }
+    let env = TestEnvironment::new().await?;
+    let mut cluster = Cluster::apart(&env, version, 2).await?;
+    require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
+    let (mongos, ref client) = join(&env, &cluster).await?;
+    fill(client, "sh1").await?;
+    run(
+        client,
+        "admin",
+        doc! { "shardCollection": "shop.orders", "key": { "to.zip": "hashed" } },
+    )
+    .await?;
+    let orders = client.database("shop").collection::<Document>("orders");
+    let order = |id: i32| doc! { "_id": id, "to": { "zip": id } };
+    orders
+        .insert_many((0..60).map(order).chain([doc! { "_id": 60 }]))
+        .await?;
+    let mut headwater = env.headwater()?;
+    headwater
+        .start_quickstart(&as_user(mongos.uri(), "headwater"), "default")
+        .await?;
+    let (before, sound) = (snapshot(&headwater).await?, shown(client, &["shop.orders"]).await?);
+
+    // About half of these documents move to the other shard.
+    for id in 0..10 {
+        orders
+            .update_one(doc! { "to.zip": id }, doc! { "$inc": { "to.zip": 1000 } })
+            .await?;
+    }
+    orders.delete_many(doc! { "_id": { "$gte": 10, "$lt": 30 } }).await?;
+    orders
+        .update_many(doc! { "_id": { "$gte": 50 } }, doc! { "$set": { "wrong": true } })
+        .await?;
+    orders.insert_many((100..105).map(order)).await?;
+    let found = headwater.json(&["diff", "--from", &before, "--to", "source"]).await?;
+    let wanted = json!([{ "namespace": "shop.orders", "added": 5, "removed": 20, "changed": 21, "definition": [] }]);
+    assert_eq!(found["collections"], wanted);
+    let uri = as_user(mongos.uri(), "root");
+    let rewind = [
+        "rewind",
+        "default",
+        "--ns",
+        "shop.orders",
+        "--to",
+        &before,
+        "--to-uri",
+        &uri,
+        "--yes",
+    ];
+    assert_eq!(headwater.json(&rewind).await?["written"], 46);
+    assert_eq!(shown(client, &["shop.orders"]).await?, sound);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collection_is_rewound_through_a_mongos_of_7_0() -> Result<()> {
+    a_collection_is_rewound("7.0.34").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collection_is_rewound_through_a_mongos_of_8_3() -> Result<()> {
+    a_collection_is_rewound("8.3.7").await
 }

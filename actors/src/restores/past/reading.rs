@@ -52,6 +52,15 @@ impl Subject {
         matches!(self, Subject::Cluster(_))
     }
 
+    /// The newest instant that can be read.
+    pub async fn latest(&self) -> Result<Ts, Refusal> {
+        let at = match self {
+            Subject::Set(_) => At::Latest,
+            Subject::Cluster(members) => cluster_time(members, &At::Latest).await?,
+        };
+        Ok(plan_at(self.anchor(), &at).await?.until)
+    }
+
     /// All replica sets, each once.
     pub(super) fn sets(&self) -> Vec<&Arc<ReplicaSetContext>> {
         let mut sets = vec![self.anchor()];
@@ -62,14 +71,9 @@ impl Subject {
     }
 }
 
-/// The newest instant of a replica set that can be read.
-pub async fn latest(set: &ReplicaSetContext) -> Result<Ts, Refusal> {
-    Ok(plan_at(set, &At::Latest).await?.until)
-}
-
 /// What one request reads with.
 pub struct Reading {
-    pub(super) subject: Subject,
+    pub(crate) subject: Subject,
     pub(crate) meter: Arc<Meter>,
     pub(super) scratch: Arc<dyn Blocks>,
     recent: Arc<Recent>,

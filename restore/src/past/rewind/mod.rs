@@ -15,7 +15,8 @@ use headwater_protocol::past::{Operation, PastLine, RewindView};
 use super::Lines;
 use super::dataset::{ByKey, Dataset};
 use super::diff::{Difference, Differences, defined, redefined};
-use writes::Batch;
+use crate::routing::ShardKey;
+use writes::{Batch, Outcome};
 
 pub use writes::LiveCollection;
 
@@ -50,7 +51,11 @@ impl Steps<'_> {
         };
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
         if is_undone && let Some(then) = &mut self.keep_newer {
-            is_undone = then.get(&difference.key).await?.pop() == difference.after;
+            let then = then.get(&difference.key).await?;
+            is_undone = match &difference.after {
+                Some(present) => then.contains(present),
+                None => then.is_empty(),
+            };
         }
         Ok(Some((difference, is_undone)))
     }
@@ -149,6 +154,7 @@ impl Rewind {
             (Operation::Update, view.replace),
             (Operation::Delete, view.insert),
         ];
+        let shard_key = self.present.shard_key(&self.namespace);
         for (undone, planned) in rounds {
             if planned == 0 {
                 continue;
@@ -158,23 +164,32 @@ impl Rewind {
                 if !is_undone || difference.operation() != undone {
                     continue;
                 }
-                let Some(statement) = live.statement(&difference).await? else {
+                let Some(statement) = live.statement(&difference, shard_key).await? else {
                     view.skipped += 1;
                     continue;
                 };
+                if shard_key.is_some_and(|key| changes_shard_key(&difference, key)) {
+                    report(live.write_alone(statement).await?, &mut view, out).await?;
+                    continue;
+                }
                 if !batch.fits(&statement) {
-                    send(live, std::mem::replace(&mut batch, Batch::new(undone)), &mut view, out).await?;
+                    let full = std::mem::replace(&mut batch, Batch::new(undone));
+                    report(live.write(full).await?, &mut view, out).await?;
                 }
                 batch.push(statement);
             }
-            send(live, batch, &mut view, out).await?;
+            report(live.write(batch).await?, &mut view, out).await?;
         }
         Ok(())
     }
 }
 
-async fn send(live: &LiveCollection, batch: Batch, view: &mut RewindView, out: &Lines) -> Result<(), Refusal> {
-    let outcome = live.write(batch).await?;
+fn changes_shard_key(difference: &Difference, key: &ShardKey) -> bool {
+    let both = difference.before.as_ref().zip(difference.after.as_ref());
+    both.is_some_and(|(before, after)| key.of_document(before) != key.of_document(after))
+}
+
+async fn report(outcome: Outcome, view: &mut RewindView, out: &Lines) -> Result<(), Refusal> {
     view.written += outcome.written;
     view.skipped += outcome.skipped;
     for reason in outcome.refused {

@@ -1,6 +1,7 @@
 //! The commands of a rewind. Each write applies only if the document is still as the backup last saw it, so a write that
 //! an application makes meanwhile is not lost, and a batch can be sent twice.
 
+use bson::raw::cstr;
 use bson::{Bson, Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -8,8 +9,9 @@ use headwater_protocol::past::Operation;
 
 use crate::definitions;
 use crate::load::target::majority;
-use crate::load::{LoadFault, Target};
 use crate::past::diff::Difference;
+use crate::past::live::{Listed, LiveDatabase};
+use crate::routing::ShardKey;
 
 /// Statements that undo one kind of operation.
 pub(super) struct Batch {
@@ -47,57 +49,92 @@ pub(super) struct Outcome {
     pub refused: Vec<String>,
 }
 
+impl Outcome {
+    fn of(reply: &Document, statements: u64) -> Outcome {
+        let errors = reply
+            .get_array("writeErrors")
+            .into_iter()
+            .flatten()
+            .filter_map(Bson::as_document);
+        let refused: Vec<String> = errors
+            .map(|error| error.get_str("errmsg").unwrap_or_default().to_owned())
+            .collect();
+        let written = matched(reply);
+        let skipped = statements.saturating_sub(written + refused.len() as u64);
+        Outcome {
+            written,
+            skipped,
+            refused,
+        }
+    }
+}
+
 /// The collection at the source.
 pub struct LiveCollection {
-    target: Target,
+    database: LiveDatabase,
     name: Namespace,
+    is_cluster: bool,
 }
 
 impl LiveCollection {
-    /// Reads the connection string; nothing is sent yet. Commands are not retried, since a rewind can be run again.
-    pub async fn new(uri: &str, name: Namespace) -> Result<LiveCollection, Refusal> {
-        let target = Target::connect_to_inspect(uri).await.map_err(refusal)?;
-        Ok(LiveCollection { target, name })
+    /// Connects to a replica set, or to a router of a sharded cluster.
+    pub async fn connect(uri: &str, is_cluster: bool, name: Namespace) -> Result<LiveCollection, Refusal> {
+        let database = LiveDatabase::connect(uri, is_cluster, "readWrite").await?;
+        Ok(LiveCollection {
+            database,
+            name,
+            is_cluster,
+        })
     }
 
     /// Its UUID; `None` if it does not exist.
     pub async fn uuid(&self) -> Result<Option<CollectionUuid>, Refusal> {
-        let reply = self
-            .run(rawdoc! { "listCollections": 1, "filter": { "name": self.name.coll.as_str() } })
+        let Namespace { db, coll } = &self.name;
+        let listed = self
+            .database
+            .list(db, doc! { "listCollections": 1, "filter": { "name": coll } })
             .await?;
-        let uuid = || {
-            let listed = reply.get_document("cursor").ok()?.get_array("firstBatch").ok()?;
-            match listed.first()?.as_document()?.get_document("info").ok()?.get("uuid")? {
-                Bson::Binary(uuid) => uuid.bytes[..].try_into().ok().map(CollectionUuid),
-                _ => None,
-            }
-        };
-        Ok(uuid())
+        Ok(listed.iter().find_map(|one| Listed::read(db, one)).map(|one| one.uuid))
     }
 
-    /// The position of the last write of its replica set.
+    /// The position of the last write of the replica sets that have its documents.
     pub async fn last_write(&self) -> Result<Ts, Refusal> {
-        let hello = self.target.run("admin", &doc! { "hello": 1 }).await.map_err(refusal)?;
-        let last = hello
-            .get_document("lastWrite")
-            .and_then(|last| last.get_document("opTime"));
-        let last = last.and_then(|last| last.get_timestamp("ts")).map_err(|_| {
+        let last = if self.is_cluster {
+            // A router asks every shard with a chunk for the count, and answers with the latest of their positions.
+            self.run(rawdoc! { "count": self.name.coll.as_str() })
+                .await?
+                .get_timestamp("operationTime")
+        } else {
+            let hello = self.database.hello().await?;
+            hello
+                .get_document("lastWrite")
+                .and_then(|last| last.get_document("opTime")?.get_timestamp("ts"))
+        };
+        last.map(Ts::from).map_err(|_| {
             let message = "the server at --to-uri is no member of a replica set; give the address of the source";
             Refusal::new(RefusalKind::Conflict, message)
-        })?;
-        Ok(Ts::new(last.time, last.increment))
+        })
     }
 
     /// The statement that undoes a difference; `None` if the document is known to have changed meanwhile.
-    pub(super) async fn statement(&self, difference: &Difference) -> Result<Option<RawDocumentBuf>, Refusal> {
+    pub(super) async fn statement(
+        &self,
+        difference: &Difference,
+        shard_key: Option<&ShardKey>,
+    ) -> Result<Option<RawDocumentBuf>, Refusal> {
         let raw = |bytes: &[u8]| RawDocumentBuf::from_bytes(bytes.to_vec()).map_err(Refusal::internal);
         let wanted = difference.before.as_deref().map(raw).transpose()?;
         let Some(present) = difference.after.as_deref().map(raw).transpose()? else {
             return Ok(wanted);
         };
         let id = headwater_oplog::raw::id_of(present.as_bytes()).map_err(Refusal::internal)?;
-        let id = definitions::encode(&doc! { "$eq": definitions::value(id) }).map_err(Refusal::internal)?;
-        let unchanged = rawdoc! { "_id": id.clone(), "$expr": { "$eq": ["$$ROOT", { "$literal": present }] } };
+        let mut found_by = doc! { "_id": { "$eq": definitions::value(id) } };
+        if let Some(key) = shard_key {
+            found_by.extend(key.conditions(present.as_bytes()).map_err(Refusal::internal)?);
+        }
+        let found_by = definitions::encode(&found_by).map_err(Refusal::internal)?;
+        let mut unchanged = found_by.clone();
+        unchanged.append(cstr!("$expr"), rawdoc! { "$eq": ["$$ROOT", { "$literal": present }] });
         let Some(wanted) = wanted else {
             return Ok(Some(rawdoc! { "q": unchanged, "limit": 1 }));
         };
@@ -108,7 +145,7 @@ impl LiveCollection {
         let counted = self
             .run(rawdoc! { "count": self.name.coll.as_str(), "query": unchanged })
             .await?;
-        Ok((matched(&counted) > 0).then(|| rawdoc! { "q": { "_id": id }, "u": wanted }))
+        Ok((matched(&counted) > 0).then(|| rawdoc! { "q": found_by, "u": wanted }))
     }
 
     pub(super) async fn write(&self, batch: Batch) -> Result<Outcome, Refusal> {
@@ -126,49 +163,28 @@ impl LiveCollection {
             }
             _ => rawdoc! { "update": name, "updates": statements, "ordered": false, "writeConcern": concern },
         };
-        let reply = self.run(command).await?;
-        let errors = reply
-            .get_array("writeErrors")
-            .into_iter()
-            .flatten()
-            .filter_map(Bson::as_document);
-        let refused: Vec<String> = errors
-            .map(|error| error.get_str("errmsg").unwrap_or_default().to_owned())
-            .collect();
-        let written = matched(&reply);
-        let skipped = (batch.count as u64).saturating_sub(written + refused.len() as u64);
-        Ok(Outcome {
-            written,
-            skipped,
-            refused,
-        })
+        Ok(Outcome::of(&self.run(command).await?, batch.count as u64))
+    }
+
+    /// Sends a replacement that changes the shard key. A router takes it only alone and in a transaction, since the
+    /// document may move to another shard.
+    pub(super) async fn write_alone(&self, statement: RawDocumentBuf) -> Result<Outcome, Refusal> {
+        let command = rawdoc! { "update": self.name.coll.as_str(), "updates": [statement] };
+        let reply = self.database.target.run_in_transaction(&self.name.db, command).await;
+        Ok(Outcome::of(&reply.map_err(|error| self.refusal(&error))?, 1))
     }
 
     async fn run(&self, command: RawDocumentBuf) -> Result<Document, Refusal> {
-        let reply = self.target.run_raw(&self.name.db, &command).await;
-        reply
-            .map(|(reply, _)| reply)
-            .map_err(|error| refusal(self.target.fault(&format!("a rewind of {}", self.name), &error)))
+        let reply = self.database.target.run_raw(&self.name.db, &command).await;
+        reply.map(|(reply, _)| reply).map_err(|error| self.refusal(&error))
+    }
+
+    fn refusal(&self, error: &mongodb::error::Error) -> Refusal {
+        self.database.refusal(&format!("a rewind of {}", self.name), error)
     }
 }
 
 fn matched(reply: &Document) -> u64 {
     let count = reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n"));
     count.map_or(0, i64::unsigned_abs)
-}
-
-fn refusal(fault: LoadFault) -> Refusal {
-    match fault {
-        LoadFault::Uri { .. } => Refusal::invalid(fault),
-        LoadFault::Unreachable { target, detail } => Refusal::new(
-            RefusalKind::Unavailable,
-            format!("{target} cannot be reached: {detail}"),
-        ),
-        LoadFault::Unauthorized { what, detail } => {
-            let message =
-                format!("the server does not allow {what}: {detail}; name a user with the role readWrite in --to-uri");
-            Refusal::new(RefusalKind::Conflict, message)
-        }
-        other => Refusal::new(RefusalKind::Conflict, other.to_string()),
-    }
 }
