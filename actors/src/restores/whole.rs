@@ -161,7 +161,13 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let merged = Merged::new(config.source, owned);
     let chosen = chosen(&merged, request).await?;
     refuse_stray_database(request, &chosen)?;
-    let view = view(members, request, &plans, &chosen).await?;
+    let mut view = view(members, request, &plans, &chosen).await?;
+    if let [only] = &chosen.items[..]
+        && !request.include.is_empty()
+    {
+        view.remarks
+            .extend(only.data.as_ref().and_then(|data| routing.describe(&data.namespace)));
+    }
     let outline = RestoreTarget {
         outline: Outline {
             source: Arc::new(merged),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `shards` | `_id` the name, `host` |
 //! | `databases` | `_id`, `primary`: the shard with all collections that are not sharded |
-//! | `collections` | `_id` the namespace, `uuid`, `key`; `dropped` before 5.0 |
+//! | `collections` | `_id` the namespace, `uuid`, `key`; `dropped` before 5.0, `unsplittable` from 8.0 on |
 //! | `chunks` | `uuid` (before 5.0 `ns`), `min`, `shard` |
 //!
 //! A shard also holds documents that it does not own: those of chunks that are being moved to it, and those of chunks that it
@@ -64,6 +64,8 @@ pub struct Routing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     key: ShardKey,
+    /// Whether users know it as unsharded. From 8.0 on, such a collection has one chunk once it was moved.
+    is_unsplittable: bool,
     /// The lower bound of each chunk, and the shard that owns it. A chunk ends where the next one begins.
     chunks: BTreeMap<Vec<u8>, Arc<str>>,
 }
@@ -131,7 +133,15 @@ impl Routing {
                 .map(|(min, shard)| key.of_bound(&min).map(|min| (min, shard)))
                 .collect();
             let chunks = own.map_err(|_| misunderstood("config.chunks", &collection))?;
-            routing.tables.insert(namespace, Arc::new(Table { key, chunks }));
+            let is_unsplittable = collection.get_bool("unsplittable").unwrap_or(false);
+            routing.tables.insert(
+                namespace,
+                Arc::new(Table {
+                    key,
+                    is_unsplittable,
+                    chunks,
+                }),
+            );
         }
         Ok(routing)
     }
@@ -153,6 +163,22 @@ impl Routing {
                 None => CollectionPlacement::Unknown,
             },
         }
+    }
+
+    /// How a collection was distributed, for a user that restores it outside its cluster.
+    pub fn describe(&self, namespace: &Namespace) -> Option<String> {
+        let shard = match self.place(namespace) {
+            CollectionPlacement::Sharded(table) if table.is_unsplittable => table.chunks.values().next()?.to_string(),
+            CollectionPlacement::Sharded(table) => {
+                return Some(format!(
+                    "{namespace} was sharded by {}; the restore does not shard it",
+                    table.key
+                ));
+            }
+            CollectionPlacement::On(shard) => shard,
+            CollectionPlacement::Everywhere | CollectionPlacement::Unknown => return None,
+        };
+        Some(format!("{namespace} was unsharded, on {shard}"))
     }
 
     /// Whether a shard owns documents of a collection: some chunks, or all of it.

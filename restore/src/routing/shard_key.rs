@@ -78,6 +78,22 @@ impl ShardKey {
     }
 }
 
+impl std::fmt::Display for ShardKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let entry = |field: &Field| {
+            (
+                field.path.join("."),
+                if field.hashed {
+                    Bson::from("hashed")
+                } else {
+                    Bson::from(1)
+                },
+            )
+        };
+        self.fields.iter().map(entry).collect::<Document>().fmt(f)
+    }
+}
+
 fn push(key: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonFault> {
     key.extend_from_slice(DocumentKey::of_id(kind, value)?.as_bytes());
     Ok(())

@@ -183,3 +183,12 @@ fn tables_that_are_not_understood_are_refused() {
         assert!(fault.to_string().contains(namespace), "{fault}");
     }
 }
+
+#[test]
+fn a_moved_collection_is_called_unsharded_although_it_has_a_chunk() {
+    let routing = block_on(Routing::read(&config())).unwrap();
+    let described = |name| routing.describe(&Namespace::new("d", name)).unwrap();
+    assert_eq!(described("moved"), "d.moved was unsharded, on sh1");
+    assert_eq!(described("plain"), "d.plain was unsharded, on sh0");
+    assert!(described("c").starts_with(r#"d.c was sharded by { "k": 1 };"#));
+}
