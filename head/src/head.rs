@@ -77,6 +77,8 @@ pub struct Head {
     broken: bool,
     /// Collections that entries changed and that are not here; see [`Head::take_unknown`].
     unknown: UnknownCollections,
+    /// See [`Head::take_unknown_options`].
+    unknown_options: BTreeSet<String>,
     /// The repair that follows the entries; see [`Head::begin_repair`].
     repair: Weak<Mutex<Corrections>>,
     /// The effects of the current entry. The vector is kept to reuse its allocation.
@@ -113,6 +115,7 @@ impl Head {
             next_generation: 0,
             broken: false,
             unknown: UnknownCollections::default(),
+            unknown_options: BTreeSet::new(),
             repair: Weak::new(),
             effects: Vec::new(),
         })
@@ -211,6 +214,11 @@ impl Head {
     /// changes have no effect. If the source lists such a collection and a backup keeps it, the backup is incomplete.
     pub fn take_unknown(&mut self) -> BTreeMap<CollectionUuid, UnknownCollection> {
         self.unknown.take()
+    }
+
+    /// The unknown fields of `collMod` entries since the last call. They have no effect.
+    pub fn take_unknown_options(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.unknown_options)
     }
 
     /// Sets which collections users empty on purpose. Their documents no longer count in [`Head::live`].

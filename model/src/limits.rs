@@ -152,6 +152,8 @@ pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
 /// have to be read, which takes a tenth of a millisecond: five seconds at most.
 pub const COUNT_CHANGES_MAX: u64 = 50_000;
 
+/// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
+pub const UNKNOWN_OPTIONS_MAX: usize = 8;
 /// Requests that read the past on one daemon at once. Each may fill a memtable and keep a core busy.
 pub const PAST_READS_MAX: usize = 4;
 /// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.

@@ -197,6 +197,9 @@ pub struct ReplicaSetStatus {
     /// How far the clocks of the source and of the agent are ahead of the daemon's clock; `null` until an agent has reported.
     #[serde(default)]
     pub clocks: Option<ClocksView>,
+    /// Fields of the last day's `collMod` entries that this release does not know, and ignores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown_options: Vec<String>,
     /// The space that the backup takes in the store; `null` if the node that does the work does not answer.
     #[serde(default)]
     pub storage: Option<StorageView>,

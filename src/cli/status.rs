@@ -242,6 +242,7 @@ pub mod samples {
             troubles: Vec::new(),
             agent: None,
             clocks: None,
+            unknown_options: Vec::new(),
             storage: None,
             integrity: Default::default(),
         }

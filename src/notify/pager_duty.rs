@@ -81,7 +81,8 @@ fn severity(kind: &str) -> &'static str {
         // Backups are lost, or the data itself.
         "damage" | "loss" => "critical",
         // Backups can be restored, but more slowly or with less certainty than they should.
-        "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low" => "warning",
+        "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
+        | "unknown_option" => "warning",
         TEST => "info",
         // What is written now is not backed up, or soon will not be.
         _ => "error",
@@ -195,6 +196,7 @@ mod tests {
             ("loss", "critical"),
             ("clocks_differ", "warning"),
             ("space_low", "warning"),
+            ("unknown_option", "warning"),
         ];
         assert_eq!(all.as_slice(), expected);
     }

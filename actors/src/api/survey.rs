@@ -63,6 +63,7 @@ impl Survey {
             clocks: status
                 .clocks
                 .map(|clocks| (clocks.agent_ahead_seconds, clocks.source_ahead_seconds)),
+            unknown_options: status.unknown_options.clone(),
         };
         AlertInputs {
             sets: answered
@@ -291,6 +292,7 @@ impl Backup {
             troubles: Vec::new(),
             agent: None,
             clocks: None,
+            unknown_options: Vec::new(),
             storage: None,
             integrity: crate::api::checks::integrity_status(state, id, self.now_ms()),
         }
@@ -355,6 +357,7 @@ impl Backup {
                 seen_seconds_ago: report.received.map_or(0, |heard| heard.elapsed().as_secs()),
             }),
             clocks: report.clocks,
+            unknown_options: set.live_status.unknown_options(),
             storage: Some(set.storage(&state, oplog, facts.now_ms)),
             ..self.plain_status(&state, id, &record, oplog_range)
         })

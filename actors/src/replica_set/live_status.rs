@@ -60,6 +60,9 @@ impl AgentReport {
 /// exceed it by one frame.
 const FETCHED_WAITING_BYTES: usize = 64 * limits::MIB;
 
+/// How long an unknown field of `collMod` is reported: until the daily comparison has copied the options from the source.
+const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
+
 /// The answer to a fetch, or a piece of it.
 #[derive(Clone, Debug)]
 pub struct FetchedDocuments {
@@ -82,6 +85,8 @@ struct Inner {
     arrived_bytes: usize,
     next_request: u64,
     groom_decision: String,
+    /// Unknown fields of `collMod`, each with the time when it was last met.
+    unknown_options: BTreeMap<String, Instant>,
 }
 
 /// The live status that the ingest of a replica set, its children and its status pages share.
@@ -131,6 +136,23 @@ impl LiveStatus {
     /// The last report of an agent.
     pub fn last_report(&self) -> AgentReport {
         self.lock().report.clone()
+    }
+
+    /// Records a field of a `collMod` that the head ignored.
+    pub fn record_unknown_option(&self, name: &str) {
+        let known = &mut self.lock().unknown_options;
+        known.retain(|_, met| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        if known.len() < limits::UNKNOWN_OPTIONS_MAX {
+            // The name becomes a part of an alert's id, so its length is limited.
+            known.insert(format!("{name:.64}"), Instant::now());
+        }
+    }
+
+    /// The fields of `collMod` that the head ignored lately.
+    pub fn unknown_options(&self) -> Vec<String> {
+        let known = &self.lock().unknown_options;
+        let recent = known.iter().filter(|(_, met)| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        recent.map(|(name, _)| name.clone()).collect()
     }
 
     /// Records how far the head is.

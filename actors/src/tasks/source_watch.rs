@@ -110,6 +110,9 @@ impl SourceWatch {
         if let Ok((state, _)) = self.set.record() {
             self.follow(&state, head);
         }
+        for name in head.take_unknown_options() {
+            self.set.live_status.record_unknown_option(&name);
+        }
         if let Some(loss) = self.losses.take() {
             tracing::warn!(before = %loss.before, "{}", loss.reason);
             self.events.retain(|event| event.cause != HoldCause::Loss);

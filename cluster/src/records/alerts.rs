@@ -46,7 +46,7 @@ impl Alert {
 }
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 12] = [
+pub const KINDS: [(&str, &str); 13] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without help"),
@@ -68,4 +68,8 @@ pub const KINDS: [(&str, &str); 12] = [
         "the clocks of the source, the agent and the daemon differ",
     ),
     ("space_low", "a directory of a daemon is nearly full"),
+    (
+        "unknown_option",
+        "the source changed a collection in a way that this release does not know",
+    ),
 ];

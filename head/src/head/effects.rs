@@ -259,6 +259,7 @@ impl Head {
                     let after = definitions::modified(version, &collection.options, &collection.indexes, &body)?;
                     (collection.options, collection.indexes) = (after.options, after.indexes);
                     collection.mixed_schema |= after.mixed_schema;
+                    self.unknown_options.extend(after.unknown);
                 }
             }
             Effect::Put { .. }

@@ -7,6 +7,23 @@ use super::series::{MIXED_SCHEMA, rebucketed};
 use crate::raw::{self, BsonFault, EMPTY_DOCUMENT, Element, kind};
 use crate::version::SourceVersion;
 
+/// Fields of the command that are known to be no options.
+const NO_OPTIONS: [&str; 13] = [
+    MIXED_SCHEMA,
+    "_removeLegacyTimeseriesBucketingParametersHaveChanged",
+    "timeseriesBucketingParametersHaveChanged",
+    "isTimeseriesNamespace",
+    "recordIdsReplicated",
+    "prepareConstraintValidationLevel",
+    "collectionUUID",
+    "dryRun",
+    "usePowerOf2Sizes",
+    "noPadding",
+    "comment",
+    "maxTimeMS",
+    "writeConcern",
+];
+
 /// A collection's catalog entry after a `collMod`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Modified {
@@ -17,6 +34,8 @@ pub struct Modified {
     /// Whether the command says that buckets may have values of different types in one field. The server keeps this
     /// beside the options.
     pub mixed_schema: bool,
+    /// The fields of the command that this release does not know, and ignores.
+    pub unknown: Vec<String>,
 }
 
 /// Applies the command `body` to options and indexes, as a server of this version does.
@@ -31,12 +50,13 @@ pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body:
         None if !version.coll_mod_resets_pre_images() => {}
         _ => after.remove("recordPreImages"),
     }
+    let mut unknown = Vec::new();
     for change in raw::elements(body).skip(1) {
         let change = change?;
         match change.name {
             b"index" => modify_index(&mut indexes, change.document().unwrap_or(&EMPTY_DOCUMENT))?,
             b"recordPreImages" => {}
-            _ => modify_option(&mut after, change)?,
+            _ => modify_option(&mut after, change, &mut unknown)?,
         }
     }
     let says_mixed = raw::find(body, MIXED_SCHEMA)?.is_some_and(|mixed| mixed.is_true());
@@ -44,6 +64,7 @@ pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body:
         options: after.write()?,
         indexes,
         mixed_schema: says_mixed,
+        unknown,
     })
 }
 
@@ -65,7 +86,11 @@ pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, 
 /// Changes an option. An entry has all fields of the command, and newer servers have fields for themselves (`_remove…`,
 /// `isTimeseriesNamespace`, `recordIdsReplicated`). Only those below are options: no server would create a collection
 /// with another one, so it must not be kept.
-fn modify_option<'a>(options: &mut Fields<'a>, change: Element<'a>) -> Result<(), BsonFault> {
+fn modify_option<'a>(
+    options: &mut Fields<'a>,
+    change: Element<'a>,
+    unknown: &mut Vec<String>,
+) -> Result<(), BsonFault> {
     match change.name {
         b"cappedSize" => options.set("size", change.kind, change.value),
         b"cappedMax" => options.set("max", change.kind, change.value),
@@ -99,7 +124,8 @@ fn modify_option<'a>(options: &mut Fields<'a>, change: Element<'a>) -> Result<()
             }
         }
         b"size" | b"max" | b"expireAfterSeconds" | b"viewOn" | b"pipeline" => options.take(change),
-        _ => {}
+        name if name.starts_with(b"$") || NO_OPTIONS.iter().any(|known| known.as_bytes() == name) => {}
+        name => unknown.push(String::from_utf8_lossy(name).into_owned()),
     }
     Ok(())
 }

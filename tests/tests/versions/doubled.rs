@@ -155,10 +155,15 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
         "op": "u", "ns": "admin.system.version", "ui": listed[0].get_document("info")?.get("uuid").cloned(),
         "o": { "_id": id, "version": "9.1" }, "o2": { "_id": id },
     };
+    let modified = doc! {
+        "op": "c", "ns": "admin.$cmd", "ui": upgrade.get("ui").cloned(),
+        "o": { "collMod": "system.version", "newOption": 1, "recordIdsReplicated": false, "otherOption": 1 },
+    };
     source.on_reply(move |_, reply| {
         for entry in results(reply) {
             match entry.get_document("o").map_or("", |body| text(body, "mark")) {
                 "upgrade" => entry.extend(upgrade.clone()),
+                "option" => entry.extend(modified.clone()),
                 "new" => entry.extend(doc! { "op": "c", "ns": "shop.$cmd", "o": { "somethingNew": "names" } }),
                 _ => {}
             }
@@ -170,6 +175,21 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
     // An agent that still took the server for 8.0 would read measurements, and find them different from the buckets.
     create_series(&source.client, "series").await?;
     stored(&headwater, &source.behind).await?;
+    equals_source(&headwater).await?;
+
+    source.behind.mark("option").await?;
+    source.behind.mark("option").await?;
+    let has_alerts = |status: &serde_json::Value| {
+        let alerts = status["alerts"].to_string();
+        (alerts.contains("newOption") && alerts.contains("otherOption"))
+            .then(|| status["alerts"].as_array().map(Vec::len))
+    };
+    assert_eq!(
+        headwater
+            .until("an alert for each name", &["status"], has_alerts)
+            .await?,
+        Some(2)
+    );
     equals_source(&headwater).await?;
 
     source.behind.mark("new").await?;

@@ -85,6 +85,8 @@ pub struct ReplicaSetHealth {
     pub conditions: Vec<Condition>,
     /// How many seconds the clocks of its agent and of its source are ahead of the owner's.
     pub clocks: Option<(i64, Option<i64>)>,
+    /// The fields of `collMod` that its head ignored lately.
+    pub unknown_options: Vec<String>,
 }
 
 /// A directory that a node writes to, with the space of its file system.
@@ -178,6 +180,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
                 found.extend(seen.map(|condition| Trouble::of(set.to_string(), condition)));
                 found.extend(head_behind(set, sight, limits));
                 found.extend(clocks_differ(set, sight));
+                found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
             }
             found.extend(snapshot_late(
                 state,
@@ -230,6 +233,18 @@ pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Condition> {
         set.deployment()
     );
     Some(Condition::new(BackupState::Damaged, since_ms, reason))
+}
+
+fn unknown_option(set: &ReplicaSetId, name: &str) -> Trouble {
+    let text = format!(
+        "a collMod has the unknown field {name:?}, which the backup ignores: `headwater verify source {}` shows whether an \
+         option is missing",
+        set.deployment()
+    );
+    Trouble {
+        id: format!("unknown_option:{set}:{name}"),
+        ..Trouble::new("unknown_option", set.to_string(), &text)
+    }
 }
 
 /// Synchronized clocks differ by less than a second. From half a minute on, a time that a user gives means another

@@ -65,6 +65,7 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
         "backup_problem",
         "agent_down",
         "clocks_differ",
+        "unknown_option",
     ];
     if !by_sight.contains(&alert.kind.as_str()) {
         return true;
