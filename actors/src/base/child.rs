@@ -55,11 +55,11 @@ where
     F: Future<Output = Result<W, Fault>>,
 {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let (report, mut is_blocked) = (Rc::new(report), false);
+    let (report, mut has_failed) = (Rc::new(report), false);
     loop {
         let began = tokio::time::Instant::now();
         let fault = match AssertUnwindSafe(build()).catch_unwind().await {
-            Ok(Ok(work)) if is_blocked => {
+            Ok(Ok(work)) if has_failed => {
                 let (report, since) = (Some(report.clone()), tokio::time::Instant::now());
                 run(Retried { work, report, since }, &waker).await
             }
@@ -72,7 +72,7 @@ where
         };
         waker.set(None);
         report.failed(&fault);
-        is_blocked = matches!(fault, Fault::Blocked(_));
+        has_failed = true;
         if began.elapsed() > STEADY {
             backoff.reset();
         }
@@ -91,7 +91,7 @@ where
     }
 }
 
-/// Work that was blocked. It counts as running only when it has nothing left to do, or has worked for [`STEADY`]. If every
+/// Work that has failed. It counts as running only when it has nothing left to do, or has worked for [`STEADY`]. If every
 /// retry ended its trouble, that would never last long enough for an alert.
 struct Retried<W, R> {
     work: W,
@@ -128,6 +128,7 @@ mod tests {
     use super::*;
     use std::cell::Cell;
 
+    /// The failures since the child last counted as running.
     #[derive(Clone, Default)]
     struct Seen(Rc<Cell<u32>>);
 
@@ -135,7 +136,9 @@ mod tests {
         fn failed(&self, _: &Fault) {
             self.0.set(self.0.get() + 1);
         }
-        fn running(&self) {}
+        fn running(&self) {
+            self.0.set(0);
+        }
     }
 
     struct Fragile(u32);
