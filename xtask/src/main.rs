@@ -59,7 +59,7 @@ enum Chore {
         /// Only these fixtures.
         names: Vec<String>,
     },
-    /// Measures the main path on a generated data set and prints a table.
+    /// Measures the main path on a generated data set, then as `past-cost` does, and prints two tables.
     Bench {
         /// Size of the data set; 1 is about 3 GB.
         #[arg(default_value_t = 1.0)]
@@ -70,9 +70,9 @@ enum Chore {
     },
     /// Measures queries, searches, diffs and rewinds against a real mongod.
     PastCost {
-        /// Number of documents, of about 340 bytes each.
-        #[arg(default_value_t = 1_000_000)]
-        documents: u32,
+        /// Size of the data set; 1 is about 3 GB.
+        #[arg(default_value_t = 1.0)]
+        scale: f64,
         /// Measures the build that tests use: slower, but already compiled.
         #[arg(long)]
         dev: bool,
@@ -217,7 +217,7 @@ fn main() -> Result<()> {
         Chore::Api => api::write(),
         Chore::Demo => demo::run(),
         Chore::Bench { scale, dev } => bench(scale, dev),
-        Chore::PastCost { documents, dev } => measured("past_cost", &[&documents.to_string()], dev),
+        Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),
         Chore::Failover { runs, gigabytes, dev } => measured_for("failover", runs, &gigabytes, dev),
         Chore::EncryptionCost { rounds, scale, dev } => {
             measured("encryption_cost", &[&rounds.to_string(), &scale.to_string()], dev)
@@ -279,7 +279,8 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
 }
 
 fn bench(scale: f64, dev: bool) -> Result<()> {
-    measured("bench", &[&scale.to_string()], dev)
+    measured("bench", &[&scale.to_string()], dev)?;
+    measured("past_cost", &[&scale.to_string()], dev)
 }
 
 /// Runs a program that measures, whose first argument is a number and whose other arguments are what to measure.
