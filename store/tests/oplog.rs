@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fixture::{INCARNATION, WAYS, at, chain, fail_at, flipped, replica_set, slice};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
-use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
+use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError};
 
 async fn open(objects: &MemoryObjects) -> Result<Arc<OplogStore>, StoreError> {
     OplogStore::open(Arc::new(objects.clone()), "p/", &replica_set(), INCARNATION)
@@ -441,4 +441,28 @@ async fn a_slice_that_is_gone_is_damage_however_often_one_looks() {
     objects.delete(&slices[4]).await.unwrap();
     let opened = open(&objects).await.map(drop);
     assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{opened:?}");
+}
+
+#[tokio::test]
+async fn a_segment_with_a_damaged_key_index_is_read_whole() {
+    let keys_of: KeysOf = |_, found| found(b"written");
+    let (objects, store) = filled(5).await;
+    store
+        .merge_small(MergeSettings {
+            keys_of: Some(keys_of),
+            ..ALL
+        })
+        .await
+        .unwrap();
+    let key = objects.contents().into_keys().find(|key| key.ends_with(".2")).unwrap();
+    let frames: usize = chain(4).iter().map(|frame| frame.bytes().len()).sum();
+    let damaged = flipped(&objects, &key, (frames + 10) * 8);
+    for (objects, unindexed, first) in [(objects, 0, 10), (damaged, 1, 2)] {
+        let store = open(&objects).await.unwrap();
+        let selection = store.select(at(0), at(10).ts, &[b"other"], keys_of).await.unwrap();
+        assert_eq!(selection.unindexed, unindexed);
+        let slice = store.read(at(0)).skipping(selection.skips).next().await.unwrap();
+        assert_eq!(slice.unwrap().header.last, at(first));
+        assert_eq!(store.verify().await.unwrap().broken, None);
+    }
 }

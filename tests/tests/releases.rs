@@ -39,7 +39,26 @@ async fn the_folder_of_a_quickstart_opens() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_daemon_opens_and_ends_an_initial_sync_that_was_interrupted() -> Result<()> {
-    opens("single").await
+    let (_folder, facts, mut site) = unpacked("single")?;
+    site.start_all().await?;
+    holds(&site, &facts).await?;
+    // Its oplog has a segment without a key index, with more than a thousand updates of this document.
+    let found = site
+        .commands()
+        .json(&["history", "default", "shop.ticks", "--id", "1"])
+        .await?;
+    ensure!(
+        found["versions"]
+            .as_array()
+            .is_some_and(|versions| versions.len() > 1000),
+        "{found}"
+    );
+    ensure!(
+        found["remarks"].to_string().contains("without a key index"),
+        "{}",
+        found["remarks"]
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

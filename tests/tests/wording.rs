@@ -242,6 +242,7 @@ const EXCEPTIONS: &[Exception] = &[
     ("history", "src/cli.rs", "the name of that command"),
     ("history", "service/src/api/past.rs", "the name of that command"),
     ("history", "tests/tests/reading/", "the name of that command"),
+    ("history", "tests/tests/releases.rs", "the name of that command"),
     ("history", "tests/src/bin/past_cost.rs", "the name of that command"),
     ("placement_history", "", "a collection of MongoDB"),
     ("anyone who", "", "a person"),
