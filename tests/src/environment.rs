@@ -14,7 +14,7 @@ use crate::mongod::{Mongod, MongodSpec};
 use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
 
 /// How many tests may run mongods at the same time on a machine, over all processes.
-const SEATS: usize = 2;
+const SEATS: usize = 3;
 
 /// The environment of a test. Create it first, so that it is dropped last: everything that the test starts uses its folder.
 ///

@@ -34,7 +34,17 @@ pub fn run(matrix: bool) -> Result<()> {
         } else {
             "default"
         };
-        cargo(&["nextest", "run", "--workspace", "--profile", profile])
+        // Many tests wait for servers, so one more than there are cores keeps the cores busy.
+        let threads = (std::thread::available_parallelism()?.get() + 1).to_string();
+        cargo(&[
+            "nextest",
+            "run",
+            "--workspace",
+            "--profile",
+            profile,
+            "--test-threads",
+            &threads,
+        ])
     } else {
         cargo(&["test", "--workspace", "--lib", "--bins", "--tests"])
     };
