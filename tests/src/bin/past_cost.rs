@@ -15,6 +15,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::{SliceRandom, index};
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 
 /// Seconds of steady writes at scale 1. By then, the slices of the first five minutes or so are merged into a segment.
@@ -103,7 +104,8 @@ impl Bench {
         writer.write(batches).await?;
         let mut chosen: Vec<_> = writer.batches.iter().cloned().enumerate().collect();
         chosen.shuffle(&mut writer.random);
-        let writing = tokio::spawn(async move { writer.write(usize::MAX).await });
+        let mut writing = JoinSet::new();
+        writing.spawn(async move { writer.write(usize::MAX).await });
         let (mut cold, mut warm) = (Vec::new(), Vec::new());
         for (number, (at, ids)) in chosen.iter().take(INSTANTS) {
             self.headwater.daemon()?.kill()?;
@@ -120,8 +122,8 @@ impl Bench {
                 times.push(took * 1000.0);
             }
         }
-        ensure!(!writing.is_finished(), "the writes have failed: {:?}", writing.await);
-        writing.abort();
+        let ended = writing.try_join_next();
+        ensure!(ended.is_none(), "the writes have failed: {ended:?}");
         for (what, mut times) in [("after a restart of the daemon", cold), ("another _id there", warm)] {
             times.sort_by(f64::total_cmp);
             let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
