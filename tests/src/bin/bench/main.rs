@@ -2,6 +2,9 @@
 //!
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
+mod plain_dump;
+mod usage;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -40,26 +43,9 @@ async fn main() -> Result<()> {
         format!("{} documents, {:.2} GB of BSON", made.documents, gb(made.bytes)),
     );
 
-    let scan = bare_scan(&source).await?;
-    row("bare scan of the source", format!("{:.1} s", scan.as_secs_f64()));
+    let dump = baseline(&env, &source).await?;
     let mut headwater = env.headwater()?;
-    headwater.start_daemon().await?;
-    headwater.start_agent().await?;
-    let began = now();
-    headwater
-        .json(&["deployment", "add", "bench", "--uri", &source.uri()])
-        .await?;
-    let transferred = headwater
-        .until("the transfer", &["status"], |status| phase_past(status, "transferring"))
-        .await;
-    let transfer = began.elapsed();
-    transferred?;
-    headwater
-        .until("the first restorable point", &["status"], complete)
-        .await?;
-    let whole = began.elapsed();
-    row("initial sync, transfer", ratio(transfer, scan));
-    row("initial sync, until the first restorable point", ratio(whole, scan));
+    initial_sync(&mut headwater, &source, &dump).await?;
     memory(&mut headwater, "peak of the sync")?;
 
     let mut random = StdRng::seed_from_u64(7);
@@ -83,6 +69,88 @@ async fn main() -> Result<()> {
     plain_copy(&env, &source).await?;
     restore(&env, &source, &headwater).await?;
     memory(&mut headwater, "peak of the run")
+}
+
+/// What a plain dump takes.
+struct Baseline {
+    seconds: f64,
+    processor_seconds: f64,
+    bytes: u64,
+}
+
+async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Baseline> {
+    let database = source.client().database(corpus::DATABASE);
+    // Otherwise the first reader would compete with the server's checkpoint of the generated data.
+    source
+        .client()
+        .database("admin")
+        .run_command(doc! { "fsync": 1 })
+        .await?;
+    let began = now();
+    plain_dump::scan(&database, None).await?;
+    let scan = began.elapsed().as_secs_f64();
+    row("bare scan of the source by four cursors", format!("{scan:.1} s"));
+    let (began, used) = (now(), usage::processor_seconds("self")?);
+    let bytes = plain_dump::dump(&database, env.path()).await?;
+    let (seconds, processor_seconds) = (began.elapsed().as_secs_f64(), usage::processor_seconds("self")? - used);
+    row(
+        "plain dump",
+        format!(
+            "{seconds:.1} s = {:.2} × the scan, {processor_seconds:.1} s of processor time, {:.2} GB",
+            seconds / scan,
+            gb(bytes)
+        ),
+    );
+    Ok(Baseline {
+        seconds,
+        processor_seconds,
+        bytes,
+    })
+}
+
+async fn initial_sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -> Result<()> {
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    let (store, mut peak, began) = (headwater.node_folder().join("store"), 0, now());
+    let sync = async {
+        headwater
+            .json(&["deployment", "add", "bench", "--uri", &source.uri()])
+            .await?;
+        headwater
+            .until("the transfer", &["status"], |status| phase_past(status, "transferring"))
+            .await?;
+        against("transfer", began.elapsed().as_secs_f64(), "s", dump.seconds);
+        headwater
+            .until("the first restorable point", &["status"], complete)
+            .await
+    };
+    tokio::select! {
+        ended = sync => ended?,
+        never = usage::watch_peak(&store, &mut peak) => match never {},
+    }
+    against(
+        "until the first restorable point",
+        began.elapsed().as_secs_f64(),
+        "s",
+        dump.seconds,
+    );
+    for (role, id) in [("daemon", headwater.daemon()?.id()), ("agent", headwater.agent()?.id())] {
+        against(
+            &format!("processor time of the {role}"),
+            usage::processor_seconds(id)?,
+            "s",
+            dump.processor_seconds,
+        );
+    }
+    headwater.json(&["snapshot", "take", "bench", "--wait"]).await?;
+    against("greatest size of the store", gb(peak), "GB", gb(dump.bytes));
+    against(
+        "size of the store afterwards",
+        gb(usage::stored_bytes(&store)),
+        "GB",
+        gb(dump.bytes),
+    );
+    Ok(())
 }
 
 /// Takes a snapshot. `changed` is the size of the documents that changed since the last one, in bytes.
@@ -212,25 +280,11 @@ fn gb(bytes: u64) -> f64 {
     bytes as f64 / 1e9
 }
 
-fn ratio(took: Duration, scan: Duration) -> String {
-    format!(
-        "{:.1} s = {:.2} × the bare scan",
-        took.as_secs_f64(),
-        took.as_secs_f64() / scan.as_secs_f64()
-    )
-}
-
-/// Reads every document of every user collection with the driver, and discards it.
-async fn bare_scan(source: &ReplicaSet) -> Result<Duration> {
-    let began = now();
-    for database in user_databases(source).await? {
-        let database = source.client().database(&database);
-        for name in database.list_collection_names().await? {
-            let mut cursor = database.collection::<RawDocumentBuf>(&name).find(doc! {}).await?;
-            while cursor.advance().await? {}
-        }
-    }
-    Ok(began.elapsed())
+fn against(what: &str, measured: f64, unit: &str, of_dump: f64) {
+    row(
+        &format!("initial sync, {what}"),
+        format!("{measured:.2} {unit} = {:.2} × the plain dump", measured / of_dump),
+    );
 }
 
 async fn user_databases(source: &ReplicaSet) -> Result<Vec<String>> {

@@ -1,0 +1,38 @@
+//! The processor time and the space that a measured step takes.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+/// The seconds that a process has spent in user and kernel mode.
+pub fn processor_seconds(process: impl std::fmt::Display) -> Result<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, after_name) = stat.rsplit_once(')').context("no name of the process")?;
+    // Fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
+    let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
+    Ok(ticks.sum::<Result<f64, _>>()? / 100.0)
+}
+
+/// The bytes of all files below a folder. Files that disappear meanwhile count as empty.
+pub fn stored_bytes(folder: &Path) -> u64 {
+    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => stored_bytes(&entry.path()),
+        found => found.map_or(0, |found| found.len()),
+    };
+    std::fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(size)
+        .sum()
+}
+
+/// Keeps the greatest size of a folder in `peak`, until the future is dropped.
+pub async fn watch_peak(folder: &Path, peak: &mut u64) -> Infallible {
+    loop {
+        *peak = stored_bytes(folder).max(*peak);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
