@@ -21,6 +21,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 const BLOCKED_PAUSE: Duration = Duration::from_secs(30);
 /// A child that ran for this long before it failed starts again with the shortest back-off.
 const STEADY: Duration = Duration::from_secs(60);
+/// A child that works for this long after a passing fault has recovered. That is too short for an alert about one fault.
+const RECOVERED_AFTER: Duration = Duration::from_secs(5);
 
 /// Wakes a child from anywhere. A missed call is harmless, since every child also checks for work twice a second.
 #[derive(Clone, Default)]
@@ -55,13 +57,13 @@ where
     F: Future<Output = Result<W, Fault>>,
 {
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-    let (report, mut has_failed) = (Rc::new(report), false);
+    let (report, mut probation) = (Rc::new(report), Duration::ZERO);
     loop {
         let began = tokio::time::Instant::now();
         let fault = match AssertUnwindSafe(build()).catch_unwind().await {
-            Ok(Ok(work)) if has_failed => {
-                let (report, since) = (Some(report.clone()), tokio::time::Instant::now());
-                run(Retried { work, report, since }, &waker).await
+            Ok(Ok(work)) if !probation.is_zero() => {
+                let (report, until) = (Some(report.clone()), tokio::time::Instant::now() + probation);
+                run(Retried { work, report, until }, &waker).await
             }
             Ok(Ok(work)) => {
                 report.running();
@@ -72,7 +74,11 @@ where
         };
         waker.set(None);
         report.failed(&fault);
-        has_failed = true;
+        probation = if matches!(fault, Fault::Blocked(_)) {
+            STEADY
+        } else {
+            RECOVERED_AFTER
+        };
         if began.elapsed() > STEADY {
             backoff.reset();
         }
@@ -91,22 +97,31 @@ where
     }
 }
 
-/// Work that has failed. It counts as running only when it has nothing left to do, or has worked for [`STEADY`]. If every
+/// Work that has failed. It counts as running only when it has nothing left to do, or has worked until `until`. If every
 /// retry ended its trouble, that would never last long enough for an alert.
 struct Retried<W, R> {
     work: W,
     report: Option<Rc<R>>,
-    since: tokio::time::Instant,
+    until: tokio::time::Instant,
 }
 
 impl<W: Work, R: Report> Work for Retried<W, R> {
     async fn step(&mut self) -> Result<NextStep, Fault> {
-        let next = self.work.step().await?;
-        let has_recovered = next == NextStep::Idle || self.since.elapsed() > STEADY;
-        if let Some(report) = self.report.take_if(|_| has_recovered) {
-            report.running();
+        let mut step = std::pin::pin!(self.work.step());
+        // One step can take hours, so the time counts while it runs.
+        if let Some(report) = &self.report {
+            match tokio::time::timeout_at(self.until, &mut step).await {
+                Ok(Ok(next)) if next == NextStep::Idle || tokio::time::Instant::now() >= self.until => {
+                    report.running();
+                    self.report = None;
+                    return Ok(next);
+                }
+                Ok(ended) => return ended,
+                Err(_) => report.running(),
+            }
         }
-        Ok(next)
+        self.report = None;
+        step.await
     }
 }
 
@@ -148,7 +163,8 @@ mod tests {
             match self.0 {
                 0 => panic!("injected"),
                 1 => Err(Fault::Retry("injected".into())),
-                _ => Err(Fault::Fenced("injected".into())),
+                2 => Err(Fault::Fenced("injected".into())),
+                _ => std::future::pending().await,
             }
         }
     }
@@ -163,5 +179,18 @@ mod tests {
         })
         .await;
         assert_eq!((builds.get(), seen.0.get()), (3, 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_passing_fault_ends_while_the_next_step_is_still_running() {
+        let (seen, next) = (Seen::default(), Cell::new(1));
+        let alive = keep_alive("slow", Waker::default(), seen.clone(), || {
+            std::future::ready(Ok(Fragile(next.replace(3))))
+        });
+        let mut alive = std::pin::pin!(alive);
+        for failures in [1, 0] {
+            tokio::time::timeout(RECOVERED_AFTER, &mut alive).await.unwrap_err();
+            assert_eq!(seen.0.get(), failures);
+        }
     }
 }
