@@ -72,7 +72,7 @@ pub struct State {
     pub integrity: BTreeMap<ReplicaSetId, Integrity>,
     /// Alerts by id, open or ended.
     pub alerts: BTreeMap<String, Alert>,
-    /// The audit log: the newest [`headwater_model::limits::AUDIT_KEPT`] entries, by number.
+    /// The audit log: the newest [`headwater_model::limits::AUDIT_KEPT`] entries and the newest reads, by number.
     pub audit: BTreeMap<u64, AuditEntry>,
     /// The highest number ever given to an audit entry.
     pub last_audit: u64,

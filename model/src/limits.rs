@@ -230,6 +230,10 @@ pub const NAMESPACE_MAX_BYTES: usize = 255;
 pub const ALERT_ID_MAX_BYTES: usize = 1024;
 /// Actions that the audit log keeps.
 pub const AUDIT_KEPT: usize = 1000;
+/// Reads of the past that it keeps beside them, so that no read displaces another kind of action.
+pub const AUDIT_READS_KEPT: usize = 1000;
+/// Equal reads within this time have one entry: a graphical client sends several for each click.
+pub const AUDIT_REPEAT_MS: u64 = 3_600_000;
 /// The longest text of an action.
 pub const AUDIT_TEXT_MAX_BYTES: usize = 256;
 /// Nodes of one cluster.

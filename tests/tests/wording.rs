@@ -240,6 +240,7 @@ const EXCEPTIONS: &[Exception] = &[
         "the command that lists the versions of a document",
     ),
     ("history", "src/cli.rs", "the name of that command"),
+    ("history", "cluster/src/records/audit.rs", "the name of that command"),
     ("history", "service/src/api/past.rs", "the name of that command"),
     ("history", "tests/tests/reading/", "the name of that command"),
     ("history", "tests/tests/releases.rs", "the name of that command"),

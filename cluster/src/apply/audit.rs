@@ -27,8 +27,13 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     };
     state.last_audit += 1;
     state.audit.insert(state.last_audit, entry);
-    while state.audit.len() > limits::AUDIT_KEPT {
-        state.audit.pop_first();
+    // Daemons of level 1 count reads like all other actions.
+    let is_apart = |entry: &AuditEntry| entry.is_read() && !state.level.is_first();
+    for (apart, kept) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
+        let mut newest_first = state.audit.iter().rev().filter(|(_, entry)| is_apart(entry) == apart);
+        if let Some((&oldest, _)) = newest_first.nth(kept) {
+            state.audit.remove(&oldest);
+        }
     }
     Ok(Response::Done)
 }
@@ -53,6 +58,10 @@ pub(crate) fn end(
         entry.outcome = Some(shorten(outcome, limits::AUDIT_TEXT_MAX_BYTES));
         entry.deployment = deployment.cloned().or(entry.deployment.take());
         entry.restore = restore;
+        let ended = entry.clone();
+        if !state.level.is_first() && state.audit.values().any(|other| ended.repeats(other)) {
+            state.audit.retain(|_, entry| entry.token != token);
+        }
     }
     Ok(Response::Done)
 }

@@ -3,7 +3,7 @@
 //! An entry is logged before the action and gets its outcome afterwards, so that no action is missing. If an entry has
 //! no outcome, the action was interrupted, and may have been carried out.
 
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, limits};
 use serde::{Deserialize, Serialize};
 
 /// A logged action.
@@ -28,4 +28,19 @@ pub struct AuditEntry {
     pub restore: Option<u64>,
     /// The outcome, for people.
     pub outcome: Option<String>,
+}
+
+impl AuditEntry {
+    /// Whether the action only reads the past.
+    pub(crate) fn is_read(&self) -> bool {
+        ["query", "changes", "history", "diff", "open"].contains(&self.what.as_str())
+    }
+
+    /// Whether this is the same read as a recent one, by the same key and with the same outcome.
+    pub(crate) fn repeats(&self, other: &AuditEntry) -> bool {
+        self.is_read()
+            && self.token != other.token
+            && (&self.key, &self.path, &self.outcome) == (&other.key, &other.path, &other.outcome)
+            && self.at_ms.abs_diff(other.at_ms) < limits::AUDIT_REPEAT_MS
+    }
 }

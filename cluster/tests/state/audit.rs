@@ -1,6 +1,6 @@
 //! The audit log.
 
-use headwater_cluster::{RefusalKind, RestoreState, State, apply};
+use headwater_cluster::{Command, Level, RefusalKind, RestoreState, State, apply};
 use headwater_model::limits;
 
 use crate::samples::*;
@@ -41,6 +41,49 @@ fn the_end_of_a_restore_is_the_outcome_of_the_action_that_began_it() {
         }
         assert_eq!(outcome(&state), Some("restore 1 finished"), "{ended_first}");
     }
+}
+
+fn read(state: &mut State, token: u64, key: &str, later_ms: u64) {
+    let mut begin = begin_audit(token);
+    if let Command::BeginAudit { entry } = &mut begin {
+        (entry.what, entry.key) = ("open".to_owned(), key.to_owned());
+        entry.at_ms += later_ms as i64;
+    }
+    done(state, &begin);
+    done(state, &end_audit(token, None));
+}
+
+#[test]
+fn reads_displace_only_reads_once_all_daemons_agree_on_that() {
+    for (level, oldest, count) in [
+        (Level::FIRST, "open", limits::AUDIT_KEPT),
+        (Level(2), "restore start", limits::AUDIT_READS_KEPT + 1),
+    ] {
+        let mut state = State {
+            level,
+            ..State::default()
+        };
+        done(&mut state, &begin_audit(0));
+        for token in 1..limits::AUDIT_READS_KEPT as u64 + 3 {
+            read(&mut state, token, &token.to_string(), 0);
+        }
+        assert_eq!(
+            (state.audit.values().next().unwrap().what.as_str(), state.audit.len()),
+            (oldest, count)
+        );
+    }
+}
+
+#[test]
+fn a_repeated_read_has_one_entry_for_each_key_and_hour() {
+    let mut state = State {
+        level: Level(2),
+        ..State::default()
+    };
+    for (token, key, later_ms) in [(1, "a", 0), (2, "b", 1), (3, "a", 2), (4, "a", limits::AUDIT_REPEAT_MS)] {
+        read(&mut state, token, key, later_ms);
+    }
+    assert_eq!(Vec::from_iter(state.audit.values().map(|entry| entry.token)), [1, 2, 4]);
 }
 
 #[test]
