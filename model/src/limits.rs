@@ -164,7 +164,7 @@ pub const PAST_DEFAULT_SECONDS: u64 = 3600;
 pub const PAST_MAX_SECONDS: u64 = 86_400;
 /// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
 pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
-/// Instants of replica sets that a daemon keeps open: both sides of a diff of three shards and their config servers.
+/// Instants of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
 pub const PAST_INSTANTS_KEPT: usize = 8;
 /// Memory of one such instant, enough for several hundred thousand small updates. A larger one is built for each request.
 pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;

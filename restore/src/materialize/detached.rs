@@ -41,7 +41,7 @@ impl Recorder {
         if bytes > limits::PAST_INSTANT_MAX_BYTES {
             return None;
         }
-        over(data, Arc::new(copies)).map(Detached)
+        over(data, Arc::new(copies)).map(|data| Detached(data, bytes))
     }
 }
 
@@ -97,9 +97,14 @@ impl Blocks for Copies {
 }
 
 /// An instant without a store.
-pub struct Detached(PointInTimeData);
+pub struct Detached(PointInTimeData, usize);
 
 impl Detached {
+    /// About how much memory it holds.
+    pub fn bytes(&self) -> usize {
+        self.1
+    }
+
     /// The instant, with the blocks of its image from `repository`. No more oplog may be applied to it.
     pub fn attach(&self, repository: Arc<dyn Blocks>) -> Option<PointInTimeData> {
         let scratch = self.0.head.blocks();

@@ -10,33 +10,63 @@ use headwater_restore::materialize::Detached;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::Plan;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
 
-/// How long an instant is kept: about as long as a user examines a mistake.
+/// How long an instant is kept after its last use: about as long as a user examines a mistake.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Each request makes its own plan first, so an instant that can no longer be restored is never found here.
 pub(super) type Key = (ReplicaSetId, Plan, Namespaces);
 
-/// The instants, newest first.
+/// The instants, the last used first.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<VecDeque<(Key, Arc<Detached>)>>);
+pub(super) struct Recent(Mutex<VecDeque<Kept>>);
+
+struct Kept {
+    key: Key,
+    instant: Arc<Detached>,
+    until: Instant,
+}
 
 impl Recent {
     pub fn get(&self, key: &Key) -> Option<Arc<Detached>> {
-        let kept = self.0.lock();
-        kept.iter()
-            .find(|(of, _)| of == key)
-            .map(|(_, instant)| instant.clone())
+        let mut all = self.0.lock();
+        let place = all.iter().position(|kept| kept.key == *key)?;
+        let found = all.remove(place)?;
+        let instant = found.instant.clone();
+        all.push_front(Kept {
+            until: Instant::now() + KEPT_FOR,
+            ..found
+        });
+        Some(instant)
     }
 
+    /// Each collection and each shard has its own entry, and most are small. So their memory is limited, and not their number.
     pub fn keep(self: &Arc<Self>, host: &Host, key: Key, instant: Detached) {
-        let mut kept = self.0.lock();
-        kept.push_front((key.clone(), Arc::new(instant)));
-        kept.truncate(limits::PAST_INSTANTS_KEPT);
-        let recent = self.clone();
-        host.spawn(async move {
-            tokio::time::sleep(KEPT_FOR).await;
-            recent.0.lock().retain(|(of, _)| *of != key);
+        let (mut all, mut bytes) = (self.0.lock(), 0);
+        if all.is_empty() {
+            let recent = self.clone();
+            host.spawn(async move {
+                while let Some(next) = recent.expire() {
+                    sleep_until(next).await;
+                }
+            });
+        }
+        all.push_front(Kept {
+            key,
+            instant: Arc::new(instant),
+            until: Instant::now() + KEPT_FOR,
         });
+        all.retain(|kept| {
+            bytes += kept.instant.bytes();
+            bytes <= limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES
+        });
+    }
+
+    /// Removes the instants that are due, and returns when the next one is.
+    fn expire(&self) -> Option<Instant> {
+        let mut all = self.0.lock();
+        all.retain(|kept| kept.until > Instant::now());
+        all.back().map(|kept| kept.until)
     }
 }
