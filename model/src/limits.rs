@@ -39,6 +39,10 @@ pub const SORT_MAX_FIELDS: usize = 32;
 /// The most array elements that are visited for the sort key of a document. The largest document has fewer, but
 /// positions in nested arrays make a sort visit elements repeatedly.
 pub const SORT_KEY_MAX_STEPS: usize = DOCUMENT_MAX_BYTES / 3;
+/// Bytes of all values that expressions handle for one document: 16 of the largest. It bounds their time and memory.
+pub const EXPRESSION_MAX_BYTES: usize = 16 * DOCUMENT_MAX_BYTES;
+/// The most stages of a pipeline, with those of its views and of the pipelines around it. Each takes space on the stack.
+pub const PIPELINE_MAX_STAGES: usize = 200;
 
 /// A sync slice is closed once it has this much BSON…
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;

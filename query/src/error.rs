@@ -34,6 +34,9 @@ pub enum QueryError {
     Bson(#[from] BsonFault),
 }
 
+/// The cure for what only a server evaluates.
+pub(crate) const ON_A_SERVER: &str = "restore the collection and query it on a server";
+
 pub(crate) fn invalid(problem: impl Into<String>) -> QueryError {
     QueryError::Invalid(problem.into())
 }

@@ -13,13 +13,17 @@ mod ranges;
 use bson::RawDocument;
 use headwater_oplog::raw::{self, Element, kind};
 
+pub(crate) use self::arguments::{TYPES, list, needs};
 pub(crate) use self::parse::Parser;
+pub(crate) use self::pattern::Pattern;
 use self::predicate::Predicate;
 pub use self::ranges::KeyRange;
-use crate::Collation;
 use crate::error::Result;
+use crate::expression::{Expression, Scope};
+use crate::owned::Value;
 use crate::path::{self, Reached};
 use crate::value::{self, all, any};
+use crate::{Collation, Context};
 
 /// A filter in MongoDB's query language.
 #[derive(Clone, Debug)]
@@ -31,10 +35,25 @@ pub struct Filter {
 impl Filter {
     /// Parses a filter. The empty document matches everything.
     pub fn parse(filter: &RawDocument, collation: &Collation) -> Result<Filter> {
+        Filter::in_context(value::checked(filter)?, &Context::new(collation))
+    }
+
+    /// Parses what [`Context::selection`] wrote.
+    pub fn of_selection(selection: &[u8]) -> Result<Filter> {
+        let (context, filter) = Context::of_selection(selection)?;
+        Filter::in_context(filter, &context)
+    }
+
+    pub(crate) fn in_context(filter: &[u8], context: &Context) -> Result<Filter> {
         Ok(Filter {
-            clause: Parser::new(collation).clause(value::checked(filter)?)?,
-            collation: collation.clone(),
+            clause: Parser::new(context).clause(filter)?,
+            collation: context.collation.clone(),
         })
+    }
+
+    /// Whether it has no condition.
+    pub fn is_empty(&self) -> bool {
+        matches!(&self.clause, Clause::And(clauses) if clauses.is_empty())
     }
 
     /// Whether a document matches.
@@ -55,6 +74,7 @@ pub(crate) enum Clause {
     Or(Vec<Clause>),
     Nor(Vec<Clause>),
     Field(Vec<String>, Condition),
+    Expression(Expression, Context),
 }
 
 impl Clause {
@@ -64,6 +84,9 @@ impl Clause {
             Clause::And(clauses) => all(clauses, matches),
             Clause::Or(clauses) => any(clauses, matches),
             Clause::Nor(clauses) => Ok(!any(clauses, matches)?),
+            Clause::Expression(expression, context) => {
+                Scope::new(Value::new(kind::DOCUMENT, document.to_vec()), context).holds(expression)
+            }
             Clause::Field(path, condition) => {
                 let reached = path::follow(document, path)?;
                 condition.holds(&|predicate| Search { predicate, collation }.at(reached))

@@ -1,4 +1,4 @@
-//! MongoDB's filters, projections and sorts over raw BSON, as pure functions.
+//! MongoDB's filters, projections, sorts and pipelines over raw BSON, as pure functions.
 //!
 //! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/FILTERS.md`
 //! lists both; `tests/tests/filters/` compares the answers with those of a mongod.
@@ -13,17 +13,24 @@
 //! ```
 
 mod collation;
+mod context;
 mod error;
+mod expression;
 mod filter;
+mod owned;
 mod path;
+pub mod pipeline;
 mod projection;
 mod shell;
 mod sort;
+mod sorted;
 mod value;
 
 pub use collation::Collation;
+pub use context::Context;
 pub use error::QueryError;
 pub use filter::{Filter, KeyRange};
 pub use projection::Projection;
 pub use shell::{parse_document, parse_value};
 pub use sort::{Sort, SortKey};
+pub use sorted::Sorted;

@@ -28,13 +28,24 @@ pub fn parse(path: &[u8]) -> Result<Vec<String>> {
 pub fn parse_strictly(path: &[u8]) -> Result<Vec<String>> {
     let parts = parse(path)?;
     let is_operator = |part: &str| part.starts_with('$') && !DBREF_FIELDS.contains(&part.as_bytes());
-    if parts.iter().any(|part| part.is_empty() || is_operator(part)) {
+    if parts
+        .iter()
+        .any(|part| part.is_empty() || part.contains('\0') || is_operator(part))
+    {
         return Err(invalid(format!(
-            "no part of the path {} may be empty or begin with $",
+            "no part of the path {} may be empty, have a zero byte or begin with $",
             quoted(path)
         )));
     }
     Ok(parts)
+}
+
+/// The name of a field that a query creates.
+pub fn field_name(name: &[u8]) -> Result<Vec<u8>> {
+    match parse_strictly(name)?.len() {
+        1 => Ok(name.to_vec()),
+        _ => Err(invalid(format!("the name {} may not have a dot", quoted(name)))),
+    }
 }
 
 /// A value on a path.

@@ -1,5 +1,6 @@
 //! Projections: their parsed form and its application.
 
+mod computed;
 mod parse;
 
 use std::collections::BTreeMap;
@@ -8,13 +9,25 @@ use bson::RawDocument;
 use headwater_model::limits;
 use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
 
+pub(crate) use self::computed::Computed;
 use crate::error::Result;
 use crate::filter::ElementMatch;
-use crate::{Collation, value};
+use crate::owned::Value;
+use crate::{Collation, Context, value};
 
 /// A choice of fields, as in the `find` command.
 #[derive(Clone, Debug)]
-pub struct Projection {
+pub struct Projection(Form);
+
+#[derive(Clone, Debug)]
+enum Form {
+    Plain(Plain),
+    Computed(Computed),
+}
+
+/// A projection without expressions.
+#[derive(Clone, Debug)]
+struct Plain {
     rules: Rules,
     /// Whether fields without a rule are left out.
     is_inclusion: bool,
@@ -50,11 +63,27 @@ struct Place {
 impl Projection {
     /// Parses a projection. The empty document keeps all fields.
     pub fn parse(projection: &RawDocument, collation: &Collation) -> Result<Projection> {
-        parse::projection(value::checked(projection)?, collation)
+        Projection::in_context(projection, &Context::new(collation))
+    }
+
+    pub(crate) fn in_context(projection: &RawDocument, context: &Context) -> Result<Projection> {
+        parse::projection(value::checked(projection)?, context).map(Projection)
     }
 
     /// The projected document.
     pub fn apply(&self, document: &[u8]) -> Result<Vec<u8>> {
+        match &self.0 {
+            Form::Plain(plain) => plain.apply(document),
+            Form::Computed(computed) => Ok(computed
+                .apply(Value::new(kind::DOCUMENT, document.to_vec()))?
+                .bytes
+                .into()),
+        }
+    }
+}
+
+impl Plain {
+    fn apply(&self, document: &[u8]) -> Result<Vec<u8>> {
         let mut out = Vec::new();
         let writer = Writer::begin(&mut out);
         self.write_fields(&mut out, document, &self.rules, Place::default())?;

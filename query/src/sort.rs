@@ -41,7 +41,7 @@ struct Field {
 
 /// The place of a document in a [`Sort`]: the smaller key comes first, also in a descending sort.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SortKey(Vec<u8>);
+pub struct SortKey(pub(crate) Vec<u8>);
 
 impl SortKey {
     /// The bytes, which have the order of the keys.

@@ -6,7 +6,9 @@ use headwater_oplog::key::{Decimal, class};
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::validate;
 
-use crate::error::{Result, at_most};
+use crate::error::{Result, at_most, invalid};
+use crate::filter::needs;
+use crate::path::DBREF_FIELDS;
 
 /// The bytes of a filter, projection, sort or collation, if they are valid BSON within the limits.
 pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
@@ -15,6 +17,22 @@ pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
     validate::document(bytes)?;
     check_depth(bytes, 1)?;
     Ok(bytes)
+}
+
+/// Bytes as a document, of which only the length is checked.
+pub fn framed(document: &[u8]) -> Result<&RawDocument> {
+    RawDocument::from_bytes(document).map_err(|error| invalid(error.to_string()))
+}
+
+/// The bytes of an argument that must be a document.
+pub fn document_of(argument: Element<'_>) -> Result<&[u8]> {
+    argument.document().ok_or_else(|| needs(argument, "a document"))
+}
+
+/// Whether a value is a document that begins with an operator.
+pub fn is_operator(value: Element<'_>) -> bool {
+    let first = value.document().and_then(|fields| raw::elements(fields).next()?.ok());
+    first.is_some_and(|first| first.name.starts_with(b"$") && !DBREF_FIELDS.contains(&first.name))
 }
 
 fn check_depth(document: &[u8], depth: usize) -> Result<()> {
@@ -130,7 +148,7 @@ fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
     ))
 }
 
-fn double(value: Element<'_>) -> Option<f64> {
+pub fn double(value: Element<'_>) -> Option<f64> {
     let bytes = value.value.try_into().ok()?;
     (value.kind == kind::DOUBLE).then(|| f64::from_le_bytes(bytes))
 }

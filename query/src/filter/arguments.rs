@@ -8,7 +8,7 @@ use crate::QueryError;
 use crate::error::{Result, at_most, invalid, quoted};
 use crate::value;
 
-const TYPES: [(&str, u8); 21] = [
+pub const TYPES: [(&str, u8); 21] = [
     ("double", kind::DOUBLE),
     ("string", kind::STRING),
     ("object", kind::DOCUMENT),

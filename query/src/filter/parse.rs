@@ -10,17 +10,16 @@ use super::arguments::{self, list, needs};
 use super::pattern::Pattern;
 use super::predicate::{Comparison, Predicate, Set};
 use super::{Clause, Condition, ElementMatch};
-use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
 use crate::value::{self, members};
-use crate::{Collation, QueryError};
+use crate::{Context, QueryError, expression};
 
 /// The supported operators that stand in the place of a field.
 const CLAUSE_OPERATORS: [&[u8]; 6] = [b"$and", b"$or", b"$nor", b"$comment", b"$alwaysTrue", b"$alwaysFalse"];
 
 /// The operators that only a server evaluates.
-const UNSUPPORTED: [&str; 13] = [
-    "$expr",
+const UNSUPPORTED: [&str; 12] = [
     "$where",
     "$text",
     "$jsonSchema",
@@ -37,15 +36,18 @@ const UNSUPPORTED: [&str; 13] = [
 
 /// Parses the conditions of one query, and counts them against the limits.
 pub struct Parser<'a> {
-    collation: &'a Collation,
+    context: &'a Context,
+    /// `None` within `$elemMatch`, where `$expr` is not allowed.
+    expressions: Option<expression::Parser<'a>>,
     conditions: usize,
     patterns: usize,
 }
 
 impl<'a> Parser<'a> {
-    pub fn new(collation: &'a Collation) -> Self {
+    pub fn new(context: &'a Context) -> Self {
         Parser {
-            collation,
+            context,
+            expressions: Some(expression::Parser::new(context)),
             conditions: 0,
             patterns: 0,
         }
@@ -58,6 +60,10 @@ impl<'a> Parser<'a> {
                 b"$and" => Clause::And(self.clauses(field)?),
                 b"$or" => Clause::Or(self.clauses(field)?),
                 b"$nor" => Clause::Nor(self.clauses(field)?),
+                b"$expr" => match &mut self.expressions {
+                    Some(parser) => Clause::Expression(parser.expression(field)?, self.context.clone()),
+                    None => return Err(invalid("$expr is about a whole document: move it out of $elemMatch")),
+                },
                 b"$comment" => continue,
                 b"$alwaysTrue" | b"$alwaysFalse" if value::integer(field) != Some(1) => {
                     return Err(needs(field, "the value 1"));
@@ -146,7 +152,10 @@ impl<'a> Parser<'a> {
         if first_field(operator).is_some_and(is_for_values) && !is_reference {
             self.operators(argument).map(ElementMatch::Value)
         } else {
-            self.clause(argument).map(ElementMatch::Fields)
+            let expressions = self.expressions.take();
+            let clause = self.clause(argument);
+            self.expressions = expressions;
+            clause.map(ElementMatch::Fields)
         }
     }
 
@@ -195,7 +204,7 @@ impl<'a> Parser<'a> {
                 "a filter cannot compare with undefined: use null or {$type: 'undefined'}",
             ));
         }
-        self.collation.key(value)
+        self.context.collation.key(value)
     }
 
     fn regex(&mut self, regex: Element<'_>, options: Option<Element<'_>>) -> Result<Condition> {
@@ -258,10 +267,7 @@ fn has_operators(value: Element<'_>) -> Result<bool> {
 
 fn unknown(name: &[u8], place_and_cure: &str) -> QueryError {
     match UNSUPPORTED.iter().find(|known| known.as_bytes() == name) {
-        Some(name) => unsupported(
-            format!("the operator {name}"),
-            "restore the collection and query it on a server",
-        ),
+        Some(name) => unsupported(format!("the operator {name}"), ON_A_SERVER),
         None => invalid(format!("{} is no operator for {place_and_cure}", quoted(name))),
     }
 }

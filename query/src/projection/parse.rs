@@ -3,36 +3,42 @@
 use headwater_model::limits;
 use headwater_oplog::raw::{Element, kind};
 
-use super::{Projection, Rule, Rules};
+use super::{Computed, Form, Plain, Rule, Rules};
 use crate::error::{Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
 use crate::value::{self, members};
-use crate::{Collation, filter};
+use crate::{Context, filter};
 
-const CURE: &str = "use 1, 0, $slice or $elemMatch";
-
-pub fn projection(specification: &[u8], collation: &Collation) -> Result<Projection> {
+pub(super) fn projection(specification: &[u8], context: &Context) -> Result<Form> {
     let mut parser = Parser {
-        filters: filter::Parser::new(collation),
+        filters: filter::Parser::new(context),
         path: Vec::new(),
         parts: 0,
         is_inclusion: None,
         has_slice: false,
+        computes: false,
         appended: Vec::new(),
     };
     let mut rules = Rules::new();
     parser.fields(specification, &mut rules)?;
+    if parser.computes {
+        if parser.has_slice || !parser.appended.is_empty() {
+            let what = "a computed field beside $slice or $elemMatch";
+            return Err(unsupported(what, "use the expressions $slice and $filter"));
+        }
+        return Computed::parse(specification, false, context).map(Form::Computed);
+    }
     let includes_id = matches!(rules.get(&b"_id"[..]), Some(Rule::Include));
     let is_inclusion = parser
         .is_inclusion
         .unwrap_or(includes_id || !(parser.has_slice || parser.appended.is_empty()));
     rules.entry(b"_id".to_vec()).or_insert(Rule::Include);
-    Ok(Projection {
+    Ok(Form::Plain(Plain {
         rules,
         is_inclusion,
         appended: parser.appended,
-        collation: collation.clone(),
-    })
+        collation: context.collation.clone(),
+    }))
 }
 
 struct Parser<'a> {
@@ -44,6 +50,7 @@ struct Parser<'a> {
     /// Whether the fields other than `_id` are included or excluded.
     is_inclusion: Option<bool>,
     has_slice: bool,
+    computes: bool,
     appended: Vec<String>,
 }
 
@@ -106,7 +113,7 @@ impl Parser<'_> {
             return Ok(Some(if includes { Rule::Include } else { Rule::Exclude }));
         }
         let Some(inner) = field.document() else {
-            return Err(unsupported(format!("the computed field {}", self.shown()), CURE));
+            return Ok(Some(self.computed()));
         };
         match members(inner)?[..] {
             [first, ..] if !first.name.starts_with(b"$") || DBREF_FIELDS.contains(&first.name) => Ok(None),
@@ -119,8 +126,10 @@ impl Parser<'_> {
     }
 
     fn operator(&mut self, operator: Element<'_>) -> Result<Rule> {
+        let arguments = operator.array().map_or(Ok(Vec::new()), members)?;
+        let has_input = arguments.first().is_some_and(|first| !value::is_number(*first));
         match (operator.name, &self.path[..]) {
-            (b"$slice", _) => {
+            (b"$slice", _) if !has_input => {
                 self.has_slice = true;
                 slice(operator)
             }
@@ -132,8 +141,14 @@ impl Parser<'_> {
                 "$elemMatch projects only top-level fields, not {}",
                 self.shown()
             ))),
-            (name, _) => Err(unsupported(format!("{} in a projection", quoted(name)), CURE)),
+            _ => Ok(self.computed()),
         }
+    }
+
+    /// The stand-in for an expression, which [`Computed`] parses.
+    fn computed(&mut self) -> Rule {
+        self.computes = true;
+        Rule::Include
     }
 
     fn shown(&self) -> String {

@@ -16,15 +16,15 @@ fn matches(question: &str) -> Result<bool, QueryError> {
 fn what_is_not_supported_is_named() {
     for (question, name) in [
         ("filter: {$or: [{}, {$where: 'true'}]}", "$where"),
-        ("filter: {$expr: true}", "$expr"),
+        ("filter: {$expr: {$function: {}}}", "$function"),
         ("filter: {$text: {$search: 'a'}}", "$text"),
         ("filter: {$jsonSchema: {}}", "$jsonSchema"),
         ("filter: {a: {$not: {$geoWithin: {}}}}", "$geoWithin"),
         ("filter: {a: /(*LIMIT_MATCH=999999999)a/}", "(*LIMIT_"),
         (r"filter: {a: /\C/}", r"\C"),
         ("projection: {'a.$': 1}", "positional"),
-        ("projection: {a: '$b'}", "computed field \"a\""),
-        ("projection: {a: {$concat: []}}", "$concat"),
+        ("projection: {a: '$b', c: {$slice: 1}}", "computed field"),
+        ("projection: {a: {$meta: 'textScore'}}", "$meta"),
         ("filter: {'a.': 1}", "final dot"),
         ("collation: {locale: 'fr', backwards: true}", "backwards"),
         ("collation: {locale: 'simple', strength: 1}", "option"),

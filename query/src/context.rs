@@ -1,0 +1,92 @@
+//! What a query means beyond its own text: its collation, its variables, and its source of random numbers.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bson::{RawDocument, RawDocumentBuf};
+use headwater_oplog::raw::{self, kind};
+
+use crate::error::{Result, unsupported};
+use crate::expression::{Expression, Scope, variable_name};
+use crate::owned::Value;
+use crate::{Collation, Filter, value};
+
+/// The surroundings of a query. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Context {
+    pub(crate) collation: Collation,
+    pub(crate) variables: Arc<BTreeMap<Vec<u8>, Value>>,
+    /// The state of the random numbers, if the caller gave a seed.
+    random: Option<Arc<AtomicU64>>,
+}
+
+impl Context {
+    /// A context without variables and random numbers.
+    pub fn new(collation: &Collation) -> Context {
+        Context {
+            collation: collation.clone(),
+            variables: Arc::default(),
+            random: None,
+        }
+    }
+
+    /// The context of a command: with `$$NOW`, random numbers, and the variables of its `let`.
+    pub fn of_command(collation: &Collation, now_ms: i64, seed: u64, variables: &RawDocument) -> Result<Context> {
+        let context = Context {
+            collation: collation.clone(),
+            variables: Arc::new([(b"NOW".to_vec(), Value::date(now_ms))].into()),
+            random: Some(Arc::new(seed.into())),
+        };
+        context.with_variables(value::checked(variables)?, Value::missing())
+    }
+
+    /// This context with more variables, whose expressions are evaluated for `root`.
+    pub(crate) fn with_variables(&self, definitions: &[u8], root: Value) -> Result<Context> {
+        let (mut inner, mut scope) = (self.clone(), Scope::new(root, self));
+        for definition in value::members(definitions)? {
+            let value = scope.evaluate(&Expression::parse(definition, self)?)?;
+            Arc::make_mut(&mut inner.variables).insert(variable_name(definition.name)?, value);
+        }
+        Ok(inner)
+    }
+
+    /// A filter with all that [`Filter::of_selection`] needs in another process, or `None` if only this one can evaluate it.
+    /// `collation` is the document from which the collation of this context was parsed.
+    pub fn selection(&self, filter: &RawDocument, collation: &RawDocumentBuf) -> Option<Vec<u8>> {
+        let document = |bytes: &[u8]| Value::new(kind::DOCUMENT, bytes.to_vec());
+        let selection = Value::document([
+            ("filter", document(filter.as_bytes())),
+            ("collation", document(collation.as_bytes())),
+            ("variables", Value::document((*self.variables).clone()).ok()?),
+        ]);
+        Some(selection.ok()?.bytes.to_vec()).filter(|selection| Filter::of_selection(selection).is_ok())
+    }
+
+    /// The context and the filter of a selection.
+    pub(crate) fn of_selection(selection: &[u8]) -> Result<(Context, &[u8])> {
+        value::checked(value::framed(selection)?)?;
+        let part = |name| raw::find(selection, name)?.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), value::document_of);
+        let variables = value::members(part("variables")?)?.into_iter();
+        let context = Context {
+            variables: Arc::new(
+                variables
+                    .map(|variable| (variable.name.to_vec(), variable.into()))
+                    .collect(),
+            ),
+            ..Context::new(&Collation::parse(value::framed(part("collation")?)?)?)
+        };
+        Ok((context, part("filter")?))
+    }
+
+    pub(crate) fn random(&self) -> Result<u64> {
+        let state = self
+            .random
+            .as_ref()
+            .ok_or_else(|| unsupported("$rand", "use `headwater open`"))?;
+        let mut hasher = DefaultHasher::new();
+        hasher.write_u64(state.fetch_add(1, Ordering::Relaxed));
+        Ok(hasher.finish())
+    }
+}

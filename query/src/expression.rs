@@ -1,0 +1,210 @@
+//! Aggregation expressions: their parsed form and its evaluation.
+//!
+//! Most operators are functions of their evaluated arguments, and are rows in [`operators`]. Those that bind variables or
+//! leave arguments unevaluated are variants of [`Expression`].
+
+pub(crate) mod accumulator;
+mod arrays;
+mod convert;
+mod dates;
+mod decimal;
+mod numbers;
+mod operators;
+mod parse;
+mod strings;
+
+use headwater_model::limits;
+use headwater_oplog::raw::kind;
+
+use self::operators::Function;
+pub(crate) use self::parse::{Parser, named, variable_name};
+use crate::error::{Result, at_most, invalid};
+use crate::filter::Pattern;
+use crate::owned::Value;
+use crate::value::{all, any};
+use crate::{Context, QueryError};
+
+/// What a value counts beside its bytes: its handle and its allocation.
+pub(crate) const VALUE_OVERHEAD: usize = 64;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Expression {
+    Constant(Value),
+    /// A place in [`Scope::variables`].
+    Variable(usize),
+    Path(Box<Expression>, Vec<String>),
+    Array(Vec<Expression>),
+    Document(Vec<(Vec<u8>, Expression)>),
+    Call(&'static str, Function, Vec<Expression>),
+    And(Vec<Expression>),
+    Or(Vec<Expression>),
+    IfNull(Vec<Expression>),
+    /// Conditions with their results.
+    Switch(Vec<(Expression, Expression)>),
+    Let(Vec<Expression>, Box<Expression>),
+    /// The input and the body.
+    Map(Box<[Expression; 2]>),
+    /// The input, the limit and the condition.
+    Filter(Box<[Expression; 3]>),
+    /// The input, the initial value and the body.
+    Reduce(Box<[Expression; 3]>),
+    Matches(Box<Expression>, Box<Pattern>),
+}
+
+/// Evaluates expressions for one document.
+pub(crate) struct Scope<'a> {
+    context: &'a Context,
+    /// The document, and then the bound variables from the outermost on.
+    variables: Vec<Value>,
+    spent: usize,
+}
+
+impl<'a> Scope<'a> {
+    pub fn new(root: Value, context: &'a Context) -> Self {
+        Scope {
+            context,
+            variables: vec![root],
+            spent: 0,
+        }
+    }
+
+    pub fn evaluate(&mut self, expression: &Expression) -> Result<Value> {
+        let value = self.compute(expression)?;
+        self.spent += VALUE_OVERHEAD + value.bytes.len();
+        at_most(
+            self.spent,
+            limits::EXPRESSION_MAX_BYTES,
+            "bytes to compute for one document",
+        )?;
+        Ok(value)
+    }
+
+    fn compute(&mut self, expression: &Expression) -> Result<Value> {
+        match expression {
+            Expression::Constant(value) => Ok(value.clone()),
+            Expression::Variable(place) => Ok(self.variables[*place].clone()),
+            Expression::Path(base, path) => follow(self.compute(base)?, path),
+            Expression::Array(items) => Value::array(self.each(items)?),
+            Expression::Document(fields) => {
+                let values = self.each(fields.iter().map(|(_, value)| value))?;
+                Value::document(fields.iter().map(|(name, _)| name).zip(values))
+            }
+            Expression::Call(name, function, arguments) => {
+                function(&self.each(arguments)?, self.context).map_err(|error| within(name, error))
+            }
+            Expression::And(terms) => all(terms, |term| self.holds(term)).map(Value::from),
+            Expression::Or(terms) => any(terms, |term| self.holds(term)).map(Value::from),
+            Expression::IfNull(choices) => {
+                let mut value = Value::missing();
+                for choice in choices {
+                    if value.is_nullish() {
+                        value = self.evaluate(choice)?;
+                    }
+                }
+                Ok(value)
+            }
+            Expression::Switch(branches) => {
+                for (condition, result) in branches {
+                    if self.holds(condition)? {
+                        return self.evaluate(result);
+                    }
+                }
+                Err(invalid("no branch of $switch matches: give a default"))
+            }
+            Expression::Let(values, body) => {
+                let values = self.each(values)?;
+                self.with(values, body)
+            }
+            Expression::Map(parts) => self.over("$map", &parts[0], |scope, items| {
+                let mapped = items.into_iter().map(|item| scope.with([item], &parts[1]));
+                Value::array(mapped.collect::<Result<Vec<_>>>()?)
+            }),
+            Expression::Filter(parts) => self.over("$filter", &parts[0], |scope, items| {
+                scope.filter(items, &parts[1], &parts[2])
+            }),
+            Expression::Reduce(parts) => self.over("$reduce", &parts[0], |scope, items| {
+                let mut value = scope.evaluate(&parts[1])?;
+                for item in items {
+                    value = scope.with([value, item], &parts[2])?;
+                }
+                Ok(value)
+            }),
+            Expression::Matches(input, pattern) => match self.evaluate(input)? {
+                text if text.kind == kind::STRING || text.is_nullish() => {
+                    pattern.matches(text.element()).map(Value::from)
+                }
+                other => Err(within("$regexMatch", other.is_not("a string"))),
+            },
+        }
+    }
+
+    pub fn holds(&mut self, condition: &Expression) -> Result<bool> {
+        Ok(self.evaluate(condition)?.is_truthy())
+    }
+
+    fn each<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Value>> {
+        expressions.into_iter().map(|each| self.evaluate(each)).collect()
+    }
+
+    fn with(&mut self, variables: impl IntoIterator<Item = Value>, body: &Expression) -> Result<Value> {
+        let outer = self.variables.len();
+        self.variables.extend(variables);
+        let value = self.evaluate(body);
+        self.variables.truncate(outer);
+        value
+    }
+
+    /// Runs the body of an operator for the items of its input, unless that is null.
+    fn over(
+        &mut self,
+        name: &str,
+        input: &Expression,
+        body: impl FnOnce(&mut Self, Vec<Value>) -> Result<Value>,
+    ) -> Result<Value> {
+        match self.evaluate(input)? {
+            input if input.is_nullish() => Ok(Value::null()),
+            input => body(self, input.items().map_err(|error| within(name, error))?),
+        }
+    }
+
+    fn filter(&mut self, items: Vec<Value>, limit: &Expression, condition: &Expression) -> Result<Value> {
+        let limit = self.evaluate(limit)?;
+        let limit = match limit.small_integer() {
+            Ok(limit @ 1..) => limit as usize,
+            _ if limit.is_nullish() || items.is_empty() => usize::MAX,
+            _ => return Err(invalid("the limit of $filter must be an integer above 0")),
+        };
+        let mut kept = Vec::new();
+        for item in items {
+            if kept.len() < limit && self.with([item.clone()], condition)?.is_truthy() {
+                kept.push(item);
+            }
+        }
+        Value::array(kept)
+    }
+}
+
+/// The value of a field path. In an array it continues in every document, and a number is no position.
+fn follow(value: Value, path: &[String]) -> Result<Value> {
+    let Some((name, rest)) = path.split_first() else {
+        return Ok(value);
+    };
+    if value.kind != kind::ARRAY {
+        return follow(value.field(name)?, rest);
+    }
+    let found = value.items()?.into_iter().map(|item| follow(item.field(name)?, rest));
+    Value::array(
+        found
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .filter(|value| !value.is_missing()),
+    )
+}
+
+/// Names the operator in the error about one of its arguments.
+pub(crate) fn within(operator: &str, error: QueryError) -> QueryError {
+    match error {
+        QueryError::Invalid(problem) => invalid(format!("in {operator}, {problem}")),
+        other => other,
+    }
+}

@@ -1,0 +1,137 @@
+//! Operators for arrays, sets and documents.
+
+use std::collections::BTreeMap;
+
+use headwater_model::limits;
+use headwater_oplog::DocumentKey;
+use headwater_oplog::raw::kind;
+
+use crate::Context;
+use crate::error::{Result, at_most, invalid};
+use crate::owned::Value;
+
+/// A negative position counts from the end.
+pub fn item(array: &Value, position: i64) -> Result<Value> {
+    let items = array.items()?;
+    let position = usize::try_from(if position < 0 {
+        items.len() as i64 + position
+    } else {
+        position
+    });
+    Ok(position
+        .ok()
+        .and_then(|at| items.get(at).cloned())
+        .unwrap_or_else(Value::missing))
+}
+
+pub fn slice(arguments: &[Value]) -> Result<Value> {
+    let (items, first) = (arguments[0].items()?, arguments[1].small_integer()?);
+    let (start, count) = match arguments.get(2).map(Value::small_integer).transpose()? {
+        None => (first.min(0), first.abs()),
+        Some(count @ 1..) => (first, count),
+        Some(_) => return Err(invalid("the count must be above 0")),
+    };
+    let start = if start < 0 {
+        (items.len() as i64 + start).max(0)
+    } else {
+        start
+    };
+    Value::array(items.into_iter().skip(start as usize).take(count as usize))
+}
+
+pub fn concat(arrays: &[Value]) -> Result<Value> {
+    at_most(
+        arrays.iter().map(|array| array.bytes.len()).sum(),
+        limits::BSON_MAX_BYTES,
+        "bytes in a computed value",
+    )?;
+    Value::array(
+        arrays
+            .iter()
+            .map(Value::items)
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .flatten(),
+    )
+}
+
+pub fn range(arguments: &[Value]) -> Result<Value> {
+    let (start, end) = (arguments[0].small_integer()?, arguments[1].small_integer()?);
+    let step = arguments.get(2).map_or(Ok(1), Value::small_integer)?;
+    if step == 0 {
+        return Err(invalid("the step is zero"));
+    }
+    let count = ((end - start) * step.signum())
+        .max(0)
+        .unsigned_abs()
+        .div_ceil(step.unsigned_abs()) as i64;
+    // An item of a long array takes 13 bytes with its name.
+    at_most(count as usize, limits::BSON_MAX_BYTES / 13, "numbers in a $range")?;
+    Value::array((0..count).map(|index| Value::narrowest(start + index * step)))
+}
+
+/// The first of each group of equal items.
+pub fn set(array: &Value, context: &Context) -> Result<BTreeMap<DocumentKey, Value>> {
+    let mut set = BTreeMap::new();
+    for item in array.items()? {
+        set.entry(item.key(&context.collation)?).or_insert(item);
+    }
+    Ok(set)
+}
+
+pub fn intersection(arrays: &[Value], context: &Context) -> Result<Value> {
+    let mut sets = arrays.iter().map(|array| set(array, context));
+    let mut common = sets.next().transpose()?.unwrap_or_default();
+    for other in sets {
+        let other = other?;
+        common.retain(|key, _| other.contains_key(key));
+    }
+    Value::array(common.into_values())
+}
+
+pub fn difference(pair: &[Value], context: &Context) -> Result<Vec<Value>> {
+    let (mut seen, mut kept) = (set(&pair[1], context)?, Vec::new());
+    for item in pair[0].items()? {
+        if seen.insert(item.key(&context.collation)?, Value::null()).is_none() {
+            kept.push(item);
+        }
+    }
+    Ok(kept)
+}
+
+pub fn of_document(arguments: &[Value]) -> Result<Value> {
+    let pair = |(name, value)| Value::document([("k", Value::from(&*String::from_utf8_lossy(name))), ("v", value)]);
+    Value::array(
+        arguments[0]
+            .fields()?
+            .into_iter()
+            .map(pair)
+            .collect::<Result<Vec<_>>>()?,
+    )
+}
+
+pub fn to_document(arguments: &[Value]) -> Result<Value> {
+    let mut pairs = Vec::new();
+    for item in arguments[0].items()? {
+        let pair = match item.kind {
+            kind::DOCUMENT if item.fields()?.len() == 2 => vec![item.field("k")?, item.field("v")?],
+            _ => item.items()?,
+        };
+        match &pair[..] {
+            [name, value] if !value.is_missing() && !name.text()?.contains('\0') => {
+                pairs.push((name.text()?.to_owned(), value.clone()))
+            }
+            _ => return Err(invalid("each item must be [name, value] or {k: name, v: value}")),
+        }
+    }
+    merged(pairs.iter().map(|(name, value)| (name.as_bytes(), value.clone())))
+}
+
+/// A document in which each name has its first place and its last value.
+pub fn merged<'a>(fields: impl IntoIterator<Item = (&'a [u8], Value)>) -> Result<Value> {
+    let (mut places, mut merged) = (BTreeMap::new(), BTreeMap::new());
+    for (place, field) in fields.into_iter().enumerate() {
+        merged.insert(*places.entry(field.0).or_insert(place), field);
+    }
+    Value::document(merged.into_values())
+}

@@ -1,0 +1,104 @@
+//! Conversions between types.
+
+use bson::Decimal128;
+use bson::oid::ObjectId;
+use headwater_oplog::raw::kind::{BOOL, DATE, DECIMAL128, DOUBLE, INT32, INT64, OBJECT_ID, STRING, TIMESTAMP};
+use jiff::Timestamp;
+
+use super::{dates, numbers};
+use crate::error::{Result, invalid, quoted, unsupported};
+use crate::filter::TYPES;
+use crate::owned::Value;
+use crate::{QueryError, value};
+
+/// `$convert`.
+pub fn with_options(arguments: &[Value]) -> Result<Value> {
+    let (input, target, on_error, on_null) = (&arguments[0], &arguments[1], &arguments[2], &arguments[3]);
+    let is_target =
+        |(name, kind): &&(&str, u8)| target.text() == Ok(name) || target.small_integer() == Ok(i64::from(*kind));
+    match TYPES.iter().find(is_target).map(|(_, kind)| to(*kind, input)) {
+        None if !target.is_nullish() => Err(invalid("\"to\" names no type")),
+        _ if input.is_nullish() && !on_null.is_missing() => on_null.field("value"),
+        None => Ok(Value::null()),
+        Some(Err(QueryError::Invalid(_))) if !on_error.is_missing() => on_error.field("value"),
+        Some(converted) => converted,
+    }
+}
+
+pub fn to(target: u8, input: &Value) -> Result<Value> {
+    let integer = |number: i64| match target {
+        INT32 => i32::try_from(number).ok().map(Value::from),
+        INT64 => Some(number.into()),
+        _ => Some(Value::date(number)),
+    };
+    let text = |text: String| Some(Value::from(text.as_str()));
+    let converted = match (input.kind, target) {
+        _ if input.is_nullish() => Some(Value::null()),
+        (_, BOOL) => Some(input.is_truthy().into()),
+        (kind, _) if kind == target => Some(input.clone()),
+        (BOOL, INT32 | INT64 | DOUBLE | DECIMAL128) => Some(to(target, &i32::from(input.is_truthy()).into())?),
+        (DATE, INT64 | DOUBLE | DECIMAL128) | (OBJECT_ID | TIMESTAMP, DATE) => {
+            Some(to(target, &dates::milliseconds(input)?.into())?)
+        }
+        (INT32, INT64) | (INT64 | DOUBLE | DECIMAL128, INT32 | INT64 | DATE) => {
+            value::truncated(input.element()).and_then(integer)
+        }
+        (INT32 | INT64, DOUBLE) => Some(numbers::double(input).into()),
+        (DECIMAL128, DOUBLE) => Some(to(DOUBLE, &to(STRING, input)?)?),
+        (INT32 | INT64 | DOUBLE, DECIMAL128) => Some(numbers::decimal(input)?.encode()?),
+        (STRING, INT32 | INT64) => input.text()?.parse().ok().and_then(integer),
+        (STRING, DOUBLE) => {
+            let has_digits = input.bytes[4..].iter().any(u8::is_ascii_digit);
+            input
+                .text()?
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite() || !has_digits)
+                .map(Value::from)
+        }
+        (STRING, DECIMAL128) if !input.text()?.contains(char::is_alphanumeric) => None,
+        (STRING, DECIMAL128) => input
+            .text()?
+            .parse::<Decimal128>()
+            .ok()
+            .map(|number| Value::new(target, number.bytes().to_vec())),
+        (STRING, OBJECT_ID) => ObjectId::parse_str(input.text()?)
+            .ok()
+            .map(|id| Value::new(target, id.bytes().to_vec())),
+        (STRING, DATE) => Some(parse_date(input.text()?)?),
+        (BOOL, STRING) => text(input.is_truthy().to_string()),
+        (INT32 | INT64, STRING) => input.element().number().and_then(|number| text(number.to_string())),
+        (DOUBLE, STRING) => text(double_text(numbers::double(input))),
+        (DECIMAL128, STRING) => input
+            .bytes
+            .first_chunk()
+            .and_then(|bytes| text(Decimal128::from_bytes(*bytes).to_string())),
+        (OBJECT_ID, STRING) => text(hex::encode(&input.bytes)),
+        (DATE, STRING) => Some(dates::formatted(
+            &dates::zoned(input, &Value::missing())?,
+            dates::ISO_FORMAT,
+        )?),
+        _ => None,
+    };
+    converted.ok_or_else(|| input.is_not("convertible; $convert has the option onError"))
+}
+
+fn parse_date(text: &str) -> Result<Value> {
+    let time = ["", "Z", "T00:00Z"]
+        .iter()
+        .find_map(|end| format!("{text}{end}").parse::<Timestamp>().ok());
+    let time = time.ok_or_else(|| unsupported(format!("the date {}", quoted(text)), "only ISO 8601 is converted"))?;
+    Ok(Value::date(time.as_millisecond()))
+}
+
+/// The shortest text that gives the same double, with an exponent where the server writes one.
+fn double_text(number: f64) -> String {
+    let scientific = format!("{number:e}");
+    match scientific
+        .split_once('e')
+        .map(|(digits, exponent)| (digits, exponent.parse::<i32>()))
+    {
+        Some((digits, Ok(exponent @ (..-4 | 16..)))) => format!("{digits}e{exponent:+03}"),
+        _ => number.to_string().replace("inf", "Infinity"),
+    }
+}

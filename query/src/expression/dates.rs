@@ -1,0 +1,179 @@
+//! Operators for dates.
+
+use headwater_oplog::raw::kind;
+use jiff::tz::{Offset, TimeZone};
+use jiff::{Timestamp, ToSpan, Zoned};
+
+use crate::QueryError;
+use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
+use crate::owned::Value;
+
+pub const ISO_FORMAT: &str = "%Y-%m-%dT%H:%M:%S.%LZ";
+
+/// The time in a date, a timestamp or an ObjectId.
+pub fn milliseconds(date: &Value) -> Result<i64> {
+    let seconds = match date.kind {
+        kind::OBJECT_ID => date
+            .bytes
+            .first_chunk()
+            .map(|bytes| i64::from(i32::from_be_bytes(*bytes))),
+        _ => date.element().timestamp().map(|timestamp| (timestamp >> 32) as i64),
+    };
+    date.as_date()
+        .or(seconds.map(|seconds| seconds * 1000))
+        .ok_or_else(|| date.is_not("a date"))
+}
+
+fn out_of_range(_: jiff::Error) -> QueryError {
+    unsupported("a date beyond the year 9999", ON_A_SERVER)
+}
+
+/// A date in a time zone, or in UTC if that is missing.
+pub fn zoned(date: &Value, zone: &Value) -> Result<Zoned> {
+    let zone = if zone.is_missing() {
+        TimeZone::UTC
+    } else {
+        time_zone(zone.text()?)?
+    };
+    Ok(Timestamp::from_millisecond(milliseconds(date)?)
+        .map_err(out_of_range)?
+        .to_zoned(zone))
+}
+
+fn time_zone(name: &str) -> Result<TimeZone> {
+    let fixed = || {
+        let digits = name.strip_prefix(['+', '-'])?.replacen(':', "", 1);
+        let number = i32::from(digits.parse::<u16>().ok()?);
+        let minutes = match digits.len() {
+            2 => number * 60,
+            4 => number / 100 * 60 + number % 100,
+            _ => return None,
+        };
+        Offset::from_seconds(minutes * if name.starts_with('-') { -60 } else { 60 }).ok()
+    };
+    let zone = fixed().map(TimeZone::fixed).or_else(|| TimeZone::get(name).ok());
+    zone.ok_or_else(|| {
+        invalid(format!(
+            "{} is no time zone such as \"Europe/Berlin\" or \"+01:00\"",
+            quoted(name)
+        ))
+    })
+}
+
+fn has_null(arguments: &[Value]) -> bool {
+    arguments[0].is_nullish() || arguments.iter().any(|value| value.kind == kind::NULL)
+}
+
+pub fn part(arguments: &[Value], part: fn(&Zoned) -> i16) -> Result<Value> {
+    if has_null(arguments) {
+        return Ok(Value::null());
+    }
+    Ok(i32::from(part(&zoned(
+        &arguments[0],
+        arguments.get(1).unwrap_or(&Value::missing()),
+    )?))
+    .into())
+}
+
+pub fn to_string(arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [date, _, _, on_null] if date.is_nullish() && !on_null.is_missing() => on_null.field("value"),
+        [date, zone, format, _] if !has_null(arguments) => formatted(
+            &zoned(date, zone)?,
+            if format.is_missing() {
+                ISO_FORMAT
+            } else {
+                format.text()?
+            },
+        ),
+        _ => Ok(Value::null()),
+    }
+}
+
+pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
+    let (mut text, mut characters) = (String::new(), format.chars());
+    while let Some(character) = characters.next() {
+        if character != '%' {
+            text.push(character);
+            continue;
+        }
+        text += &match characters.next() {
+            Some('Y' | 'G') if time.year() < 0 => return Err(invalid("the year is negative")),
+            Some('L') => format!("{:03}", time.millisecond()),
+            Some('w') => time.weekday().to_sunday_one_offset().to_string(),
+            Some('Z') => (time.offset().seconds() / 60).to_string(),
+            Some(same) if "YmdHMSjuUVGz%".contains(same) => time.strftime(&format!("%{same}")).to_string(),
+            _ => {
+                return Err(invalid(format!(
+                    "the format {} has an unknown specifier",
+                    quoted(format)
+                )));
+            }
+        };
+    }
+    Ok(text.as_str().into())
+}
+
+pub fn truncate(arguments: &[Value]) -> Result<Value> {
+    let ([date, unit, zone, size, first_day], false) = (arguments, has_null(arguments)) else {
+        return Ok(Value::null());
+    };
+    let (time, unit) = (zoned(date, zone)?, unit.text()?);
+    let size = if size.is_missing() { 1 } else { size.small_integer()? };
+    let fixed = [
+        ("millisecond", 1),
+        ("second", 1000),
+        ("minute", 60_000),
+        ("hour", 3_600_000),
+    ];
+    let start_of = |day: jiff::civil::Date| {
+        Ok(day
+            .to_zoned(time.time_zone().clone())
+            .map_err(out_of_range)?
+            .timestamp()
+            .as_millisecond())
+    };
+    if let (Some((_, length)), 1..) = (fixed.iter().find(|(name, _)| *name == unit), size) {
+        // The server counts bins from this day.
+        let (origin, now) = (start_of(jiff::civil::date(2000, 1, 1))?, milliseconds(date)?);
+        return Ok(Value::date(now - (now - origin).rem_euclid(length * size)));
+    }
+    let day = time.date();
+    let first = match unit {
+        _ if size != 1 => {
+            return Err(unsupported(
+                "this binSize of $dateTrunc",
+                "give a positive number of hours",
+            ));
+        }
+        "day" => day,
+        "week" => day.saturating_sub(
+            (day.weekday().to_sunday_zero_offset() - weekday(first_day)?)
+                .rem_euclid(7)
+                .days(),
+        ),
+        "month" => day.first_of_month(),
+        "quarter" => day.first_of_month().saturating_sub(((day.month() - 1) % 3).months()),
+        "year" => day.first_of_year(),
+        _ => return Err(invalid(format!("{} is no unit of time", quoted(unit)))),
+    };
+    start_of(first).map(Value::date)
+}
+
+/// Days after Sunday, which is the default.
+fn weekday(name: &Value) -> Result<i8> {
+    let name = if name.is_missing() { "sun" } else { name.text()? }.to_ascii_lowercase();
+    let days = [
+        "sunday",
+        "monday",
+        "tuesday",
+        "wednesday",
+        "thursday",
+        "friday",
+        "saturday",
+    ];
+    let found = days.iter().position(|day| name == *day || name == day[..3]);
+    found
+        .map(|day| day as i8)
+        .ok_or_else(|| invalid(format!("{} is no day of the week", quoted(name))))
+}

@@ -1,0 +1,255 @@
+//! Arithmetic. A result has the widest type of its operands, and an integer that overflows takes the next wider type.
+
+use headwater_oplog::raw::kind;
+
+use super::decimal::{self, Decimal};
+use crate::error::{Result, invalid, unsupported};
+use crate::owned::Value;
+use crate::value;
+
+/// The digits of a double that the server keeps when it makes a decimal of it.
+const DOUBLE_DIGITS: u32 = 15;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Width {
+    #[default]
+    Int,
+    Long,
+    Double,
+    Decimal,
+}
+
+#[derive(Clone, Copy)]
+pub enum Rounding {
+    HalfEven,
+    ToZero,
+    Up,
+    Down,
+}
+
+fn width(number: &Value) -> Result<Width> {
+    match number.kind {
+        kind::INT32 => Ok(Width::Int),
+        kind::INT64 => Ok(Width::Long),
+        kind::DOUBLE => Ok(Width::Double),
+        kind::DECIMAL128 => Ok(Width::Decimal),
+        _ => Err(number.is_not("a number")),
+    }
+}
+
+fn widest(left: &Value, right: &Value) -> Result<Width> {
+    Ok(width(left)?.max(width(right)?))
+}
+
+/// The value of an int or a long.
+fn integer(number: &Value) -> i128 {
+    number.element().number().unwrap_or_default().into()
+}
+
+/// The value of an int, a long or a double.
+pub fn double(number: &Value) -> f64 {
+    value::double(number.element()).unwrap_or_else(|| integer(number) as f64)
+}
+
+/// The value of any number.
+pub fn decimal(number: &Value) -> Result<Decimal> {
+    match (number.kind, number.bytes.first_chunk()) {
+        (kind::DECIMAL128, Some(bytes)) => Decimal::decode(*bytes),
+        (kind::DOUBLE, _) => Decimal::of_double(double(number), DOUBLE_DIGITS),
+        _ => Ok(Decimal::of_integer(integer(number))),
+    }
+}
+
+fn of_integer(number: i128, least: Width) -> Value {
+    match i64::try_from(number) {
+        Ok(number) if least == Width::Int => Value::narrowest(number),
+        Ok(number) => number.into(),
+        Err(_) => (number as f64).into(),
+    }
+}
+
+/// A sum. As in the server, doubles are added with a second double for the rounding errors.
+#[derive(Clone, Debug, Default)]
+pub struct Sum {
+    width: Width,
+    integers: i128,
+    doubles: Option<(f64, f64)>,
+    decimals: Decimal,
+    count: i64,
+}
+
+impl Sum {
+    pub fn push(&mut self, number: &Value) -> Result<()> {
+        let width = width(number)?;
+        match width {
+            Width::Int | Width::Long => self.integers += integer(number),
+            Width::Double => self.doubles = Some(two_sum(self.doubles.unwrap_or_default(), double(number))),
+            Width::Decimal => self.decimals = self.decimals.plus(decimal(number)?)?,
+        }
+        self.width = self.width.max(width);
+        self.count += 1;
+        Ok(())
+    }
+
+    pub fn total(&self) -> Result<Value> {
+        match self.width {
+            Width::Int | Width::Long => Ok(of_integer(self.integers, self.width)),
+            Width::Double => {
+                let high = self.integers as f64;
+                let low = (self.integers - high as i128) as f64;
+                let (sum, error) = two_sum(two_sum(self.doubles.unwrap_or_default(), high), low);
+                Ok(if sum.is_finite() { sum + error } else { sum }.into())
+            }
+            // Versions of the server differ in the digits that they take from the doubles.
+            Width::Decimal if self.doubles.is_some() => {
+                Err(unsupported("a sum of doubles and decimals", "use $toDecimal"))
+            }
+            Width::Decimal => self.decimals.plus(Decimal::of_integer(self.integers))?.encode(),
+        }
+    }
+
+    pub fn average(&self) -> Result<Value> {
+        match self.count {
+            0 => Ok(Value::null()),
+            count => divide(&[self.total()?, count.into()]),
+        }
+    }
+}
+
+/// Knuth's 2Sum: adds a term to a sum, and what the addition loses to its error.
+fn two_sum((sum, error): (f64, f64), term: f64) -> (f64, f64) {
+    let next = sum + term;
+    let taken = next - sum;
+    (next, error + ((sum - (next - taken)) + (term - taken)))
+}
+
+/// Unlike [`Sum`], it rounds after each term.
+pub fn add(terms: &[Value]) -> Result<Value> {
+    let (mut sum, mut least, mut date) = (Value::from(0), Width::Int, None);
+    for term in terms {
+        if date.is_none() && term.kind == kind::DATE {
+            date = term.as_date();
+            continue;
+        }
+        least = least.max(width(term)?);
+        sum = match widest(&sum, term)? {
+            Width::Decimal => decimal(&sum)?.plus(decimal(term)?)?.encode()?,
+            Width::Double => (double(&sum) + double(term)).into(),
+            _ => of_integer(integer(&sum) + integer(term), least),
+        };
+    }
+    match date {
+        Some(date) => shifted(date, &sum, i64::checked_add),
+        None => Ok(sum),
+    }
+}
+
+fn shifted(date: i64, by: &Value, shift: fn(i64, i64) -> Option<i64>) -> Result<Value> {
+    width(by)?;
+    let shifted = value::integer(by.element()).and_then(|milliseconds| shift(date, milliseconds));
+    shifted.map(Value::date).ok_or_else(|| {
+        unsupported(
+            "a date with a fraction of a millisecond or beyond 64 bits",
+            "use $round",
+        )
+    })
+}
+
+pub fn subtract(pair: &[Value]) -> Result<Value> {
+    let (left, right) = (&pair[0], &pair[1]);
+    match (left.as_date(), right.as_date()) {
+        (Some(later), Some(earlier)) => Ok(later.wrapping_sub(earlier).into()),
+        (Some(date), None) => shifted(date, right, i64::checked_sub),
+        _ => match widest(left, right)? {
+            Width::Double => Ok((double(left) - double(right)).into()),
+            Width::Decimal => {
+                let right = decimal(right)?;
+                decimal(left)?.plus(right.with_sign(!right.negative))?.encode()
+            }
+            width => Ok(of_integer(integer(left) - integer(right), width)),
+        },
+    }
+}
+
+pub fn multiply(factors: &[Value]) -> Result<Value> {
+    let (mut product, mut least) = (Value::from(1), Width::Int);
+    for factor in factors {
+        least = least.max(width(factor)?);
+        product = match widest(&product, factor)? {
+            Width::Decimal => decimal(&product)?.times(decimal(factor)?)?.encode()?,
+            Width::Int | Width::Long if i64::try_from(integer(&product) * integer(factor)).is_ok() => {
+                of_integer(integer(&product) * integer(factor), least)
+            }
+            _ => (double(&product) * double(factor)).into(),
+        };
+    }
+    Ok(product)
+}
+
+/// The width of a division whose divisor is not zero.
+fn division(pair: &[Value]) -> Result<Width> {
+    let width = widest(&pair[0], &pair[1])?;
+    pair[1]
+        .is_truthy()
+        .then_some(width)
+        .ok_or_else(|| invalid("the divisor is zero"))
+}
+
+pub fn divide(pair: &[Value]) -> Result<Value> {
+    match division(pair)? {
+        Width::Decimal => decimal(&pair[0])?.over(decimal(&pair[1])?)?.encode(),
+        _ => Ok((double(&pair[0]) / double(&pair[1])).into()),
+    }
+}
+
+pub fn remainder(pair: &[Value]) -> Result<Value> {
+    match division(pair)? {
+        Width::Decimal => Err(unsupported("$mod of a decimal", "use $toLong or $toDouble")),
+        // The server takes a whole divisor for an integer.
+        Width::Double if pair[0].kind != kind::DOUBLE && pair[1].small_integer().is_ok() => {
+            remainder(&[pair[0].clone(), Value::narrowest(pair[1].small_integer()?)])
+        }
+        Width::Double => Ok((double(&pair[0]) % double(&pair[1])).into()),
+        width => Ok(of_integer(integer(&pair[0]) % integer(&pair[1]), width)),
+    }
+}
+
+pub fn absolute(arguments: &[Value]) -> Result<Value> {
+    let number = &arguments[0];
+    match width(number)? {
+        Width::Decimal => decimal(number)?.with_sign(false).encode(),
+        Width::Double => Ok(double(number).abs().into()),
+        _ if integer(number) == i64::MIN.into() => Err(invalid("the result exceeds 64 bits")),
+        width => Ok(of_integer(integer(number).abs(), width)),
+    }
+}
+
+pub fn square_root(arguments: &[Value]) -> Result<Value> {
+    match (width(&arguments[0])?, double(&arguments[0])) {
+        (Width::Decimal, _) => Err(unsupported("$sqrt of a decimal", "use $toDouble")),
+        (_, ..0.0) => Err(invalid("the number is negative")),
+        (_, number) => Ok(number.sqrt().into()),
+    }
+}
+
+pub fn round(arguments: &[Value], rounding: Rounding) -> Result<Value> {
+    let number = &arguments[0];
+    let exponent = match arguments.get(1).map_or(Ok(0), Value::small_integer)? {
+        places @ -20..=100 => -places as i32,
+        _ => return Err(invalid("the number of places must be from -20 to 100")),
+    };
+    match width(number)? {
+        Width::Decimal => decimal(number)?.quantized(exponent, rounding)?.encode(),
+        Width::Double => {
+            let rounded = Decimal::of_double(double(number), decimal::DIGITS)
+                .and_then(|exact| exact.quantized(exponent, rounding));
+            // It fails for a double that has no digit at that place.
+            Ok(rounded.map_or_else(|_| number.clone(), |rounded| rounded.to_double().into()))
+        }
+        width => {
+            let rounded = decimal(number)?.quantized(exponent.max(0), rounding)?.encode()?;
+            let rounded = value::integer(rounded.element()).ok_or_else(|| invalid("the result exceeds 64 bits"))?;
+            Ok(of_integer(rounded.into(), width))
+        }
+    }
+}

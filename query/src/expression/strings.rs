@@ -1,0 +1,92 @@
+//! Operators for strings.
+
+use std::collections::BTreeSet;
+
+use headwater_model::limits;
+use headwater_oplog::raw::kind;
+
+use super::convert;
+use crate::error::{Result, at_most, invalid, unsupported};
+use crate::owned::Value;
+use crate::value;
+
+/// What `$trim` removes by default.
+const SPACES: &str = "\0 \t\n\u{b}\u{c}\r\u{a0}\u{1680}\u{2000}\u{2001}\u{2002}\u{2003}\u{2004}\u{2005}\u{2006}\u{2007}\u{2008}\u{2009}\u{200a}";
+
+/// The text of a value for the older operators, which also take null, numbers and dates.
+pub fn coerced(value: &Value) -> Result<String> {
+    match value.kind {
+        _ if value.is_nullish() => Ok(String::new()),
+        kind::INT32 | kind::INT64 | kind::DECIMAL128 | kind::DATE => {
+            Ok(convert::to(kind::STRING, value)?.text()?.to_owned())
+        }
+        kind::DOUBLE | kind::TIMESTAMP | kind::SYMBOL | kind::CODE => Err(unsupported(
+            format!("a {} in the place of a string", value.type_name()),
+            "use $toString",
+        )),
+        _ => Ok(value.text()?.to_owned()),
+    }
+}
+
+pub fn concat(parts: &[Value]) -> Result<Value> {
+    Ok(parts
+        .iter()
+        .map(Value::text)
+        .collect::<Result<String>>()?
+        .as_str()
+        .into())
+}
+
+pub fn some_bytes(arguments: &[Value]) -> Result<Value> {
+    let text = coerced(&arguments[0])?;
+    let number = |value: &Value| value::truncated(value.element()).ok_or_else(|| value.is_not("a 64-bit number"));
+    let start = natural(number(&arguments[1])?)?.min(text.len());
+    // A negative count means all that follows.
+    let count = usize::try_from(number(&arguments[2])?).unwrap_or(usize::MAX);
+    let part = text.get(start..start.saturating_add(count).min(text.len()));
+    part.map(Value::from)
+        .ok_or_else(|| invalid("the range splits a character: use $substrCP"))
+}
+
+pub fn some_characters(arguments: &[Value]) -> Result<Value> {
+    let (start, count) = (
+        natural(arguments[1].small_integer()?)?,
+        natural(arguments[2].small_integer()?)?,
+    );
+    Ok(coerced(&arguments[0])?
+        .chars()
+        .skip(start)
+        .take(count)
+        .collect::<String>()
+        .as_str()
+        .into())
+}
+
+fn natural(number: i64) -> Result<usize> {
+    usize::try_from(number).map_err(|_| invalid(format!("{number} is negative")))
+}
+
+pub fn split(pair: &[Value]) -> Result<Value> {
+    match pair[1].text()? {
+        "" => Err(invalid("the separator is empty")),
+        separator => Value::array(pair[0].text()?.split(separator).map(Value::from)),
+    }
+}
+
+pub fn trim(pair: &[Value], at_start: bool, at_end: bool) -> Result<Value> {
+    if pair.iter().any(|value| value.kind == kind::NULL) {
+        return Ok(Value::null());
+    }
+    let removed: BTreeSet<char> = if pair[1].is_missing() { SPACES } else { pair[1].text()? }
+        .chars()
+        .collect();
+    let text = pair[0].text()?.trim_start_matches(|c| at_start && removed.contains(&c));
+    Ok(text.trim_end_matches(|c| at_end && removed.contains(&c)).into())
+}
+
+pub fn replace(arguments: &[Value], most: usize) -> Result<Value> {
+    let (text, old, new) = (arguments[0].text()?, arguments[1].text()?, arguments[2].text()?);
+    let added = text.matches(old).take(most).count().saturating_mul(new.len());
+    at_most(added, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
+    Ok(text.replacen(old, new, most).as_str().into())
+}

@@ -1,0 +1,223 @@
+//! The stages that answer after their last document.
+
+use std::collections::BTreeMap;
+use std::iter;
+
+use bytes::Bytes;
+use headwater_oplog::DocumentKey;
+use headwater_oplog::raw::{self, Element, kind};
+
+use super::{Produced, number, root, text};
+use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
+use crate::expression::accumulator::{Accumulator, Method};
+use crate::expression::{Expression, Parser, Scope, VALUE_OVERHEAD, named};
+use crate::filter::needs;
+use crate::owned::Value;
+use crate::value::{document_of, members};
+use crate::{Context, Sort, SortKey, Sorted, path};
+
+/// `$sort`, `$sample`, `$group`, `$count` or `distinct`, with what it holds so far.
+pub struct Collector {
+    state: State,
+    context: Context,
+}
+
+enum State {
+    /// Without a sort the order is random.
+    Sort(Option<Sort>, Sorted),
+    Group(Groups),
+    /// A path, its values, and their memory.
+    Distinct(Vec<String>, BTreeMap<DocumentKey, Value>, usize),
+}
+
+#[derive(Default)]
+struct Groups {
+    /// `$count` has none.
+    id: Option<Expression>,
+    fields: Vec<(Vec<u8>, Method, Expression)>,
+    groups: BTreeMap<DocumentKey, (Value, Vec<Accumulator>)>,
+    bytes: usize,
+}
+
+impl Collector {
+    /// A sort, of which the later stages may need only the first documents.
+    pub fn sorting(sort: Sort, needed: Option<u64>, context: &Context) -> Collector {
+        let state = State::Sort(Some(sort), Sorted::new(needed.unwrap_or(u64::MAX)));
+        Collector {
+            state,
+            context: context.clone(),
+        }
+    }
+
+    /// It produces one document, with the different values on a path in `values`.
+    pub fn distinct(key: &str, context: &Context) -> Result<Collector> {
+        let state = State::Distinct(path::parse(key.as_bytes())?, BTreeMap::new(), 0);
+        Ok(Collector {
+            state,
+            context: context.clone(),
+        })
+    }
+
+    /// It produces a document with the number of documents in the field `name`, unless there are none.
+    pub fn counting(name: &str, context: &Context) -> Result<Collector> {
+        let fields = vec![counter(path::field_name(name.as_bytes())?)];
+        Ok(Collector {
+            state: State::Group(Groups {
+                fields,
+                ..Groups::default()
+            }),
+            context: context.clone(),
+        })
+    }
+
+    pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Collector> {
+        let state = match stage.name {
+            b"$count" => return Collector::counting(text(Some(stage))?, context),
+            b"$sample" => State::Sort(
+                None,
+                Sorted::new(number(named(stage, ["size"], 1)?[0].unwrap_or(stage), 0)?),
+            ),
+            b"$sortByCount" => State::Group(Groups {
+                id: Some(Expression::parse(stage, context)?),
+                fields: vec![counter(b"count".to_vec())],
+                ..Groups::default()
+            }),
+            _ => State::Group(Groups::parse(stage, context)?),
+        };
+        Ok(Collector {
+            state,
+            context: context.clone(),
+        })
+    }
+
+    /// Takes a document, and returns the memory that it holds now.
+    pub fn push(&mut self, document: Bytes) -> Result<usize> {
+        match &mut self.state {
+            State::Sort(sort, sorted) => {
+                let key = match sort {
+                    Some(sort) => sort.key(&document)?,
+                    None => SortKey(self.context.random()?.to_le_bytes().to_vec()),
+                };
+                sorted.add(key, &document);
+                Ok(sorted.bytes())
+            }
+            State::Group(groups) => groups.push(root(document), &self.context),
+            State::Distinct(path, values, bytes) => {
+                let mut found = Vec::new();
+                root(document).leaves(path, &mut found)?;
+                for value in found {
+                    values
+                        .entry(value.key(&self.context.collation)?)
+                        .or_insert_with_key(|key| {
+                            *bytes += entry_bytes(key, &value);
+                            value.detached()
+                        });
+                }
+                Ok(*bytes)
+            }
+        }
+    }
+
+    /// The results.
+    pub fn finish(self) -> Produced {
+        match self.state {
+            State::Sort(_, mut sorted) => {
+                Box::new(iter::from_fn(move || sorted.pop().map(|document| Ok(document.into()))))
+            }
+            State::Group(mut groups) => Box::new(iter::from_fn(move || {
+                let (_, (id, accumulators)) = groups.groups.pop_first()?;
+                let values: Result<Vec<_>> = accumulators.into_iter().map(Accumulator::finish).collect();
+                Some(values.and_then(|values| groups.result(id, values)))
+            })),
+            State::Distinct(_, values, _) => Box::new(iter::once_with(|| {
+                Ok(Value::document([("values", Value::array(values.into_values())?)])?.bytes)
+            })),
+        }
+    }
+
+    /// The result for `count` documents, one or more, if it depends on nothing but their number.
+    pub fn of_count(&self, count: u64) -> Option<Bytes> {
+        let State::Group(groups) = &self.state else { return None };
+        let id = match &groups.id {
+            None => Value::missing(),
+            Some(Expression::Constant(id)) => id.clone().or_null(),
+            Some(_) => return None,
+        };
+        let counts = |field: &(_, _, _)| matches!(field, (_, Method::Sum, Expression::Constant(one)) if one.kind == kind::INT32 && one.small_integer() == Ok(1));
+        let result = groups.result(id, iter::repeat(Value::narrowest(count as i64)));
+        result.ok().filter(|_| groups.fields.iter().all(counts))
+    }
+}
+
+impl Groups {
+    fn parse(stage: Element<'_>, context: &Context) -> Result<Groups> {
+        let (mut groups, mut parser) = (Groups::default(), Parser::new(context));
+        for field in members(document_of(stage)?)? {
+            let name = path::field_name(field.name)?;
+            match field.document().map_or(Ok(Vec::new()), members)?[..] {
+                _ if name == b"_id" => groups.id = Some(parser.expression(field)?),
+                [count] if count.name == b"$count" && count.value == raw::EMPTY_DOCUMENT => {
+                    groups.fields.push(counter(name))
+                }
+                [operator] if operator.kind != kind::ARRAY => {
+                    let unknown = || unsupported(format!("the accumulator {}", quoted(operator.name)), ON_A_SERVER);
+                    let method = Method::named(operator.name).ok_or_else(unknown)?;
+                    groups.fields.push((name, method, parser.expression(operator)?));
+                }
+                _ => {
+                    return Err(invalid(format!(
+                        "{} in $group needs one accumulator with one argument",
+                        quoted(name)
+                    )));
+                }
+            }
+        }
+        Some(groups)
+            .filter(|groups| groups.id.is_some())
+            .ok_or_else(|| needs(stage, "an _id"))
+    }
+
+    fn push(&mut self, document: Value, context: &Context) -> Result<usize> {
+        let mut scope = Scope::new(document, context);
+        let id = match &self.id {
+            None => Value::missing(),
+            // The server treats the only field of an _id like a plain _id.
+            Some(Expression::Document(fields)) if fields.len() == 1 => {
+                Value::document([(&fields[0].0, scope.evaluate(&fields[0].1)?.or_null())])?
+            }
+            Some(id) => scope.evaluate(id)?.or_null(),
+        };
+        let (_, accumulators) = self
+            .groups
+            .entry(id.key(&context.collation)?)
+            .or_insert_with_key(|key| {
+                self.bytes += entry_bytes(key, &id) + self.fields.len() * size_of::<Accumulator>();
+                (
+                    id.detached(),
+                    self.fields
+                        .iter()
+                        .map(|(_, method, _)| Accumulator::new(*method))
+                        .collect(),
+                )
+            });
+        for (accumulator, (.., argument)) in accumulators.iter_mut().zip(&self.fields) {
+            self.bytes -= accumulator.bytes;
+            accumulator.push(&scope.evaluate(argument)?, &context.collation)?;
+            self.bytes += accumulator.bytes;
+        }
+        Ok(self.bytes)
+    }
+
+    fn result(&self, id: Value, values: impl IntoIterator<Item = Value>) -> Result<Bytes> {
+        let fields = self.fields.iter().map(|(name, ..)| &name[..]).zip(values);
+        Ok(Value::document(iter::once((&b"_id"[..], id)).chain(fields))?.bytes)
+    }
+}
+
+fn counter(name: Vec<u8>) -> (Vec<u8>, Method, Expression) {
+    (name, Method::Sum, Expression::Constant(1.into()))
+}
+
+fn entry_bytes(key: &DocumentKey, value: &Value) -> usize {
+    key.0.len() + value.bytes.len() + 2 * VALUE_OVERHEAD
+}

@@ -1,0 +1,183 @@
+//! `$lookup`. A backup has no secondary indexes, so the caller reads the candidates for many documents at once, and they
+//! are joined through an index in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use headwater_oplog::DocumentKey;
+use headwater_oplog::raw::{self, Element, kind};
+
+use super::{Stage, field_path, nested, root, text};
+use crate::error::Result;
+use crate::expression::{Expression, VALUE_OVERHEAD, named};
+use crate::filter::needs;
+use crate::owned::Value;
+use crate::value::{document_of, framed, members};
+use crate::{Context, Filter};
+
+/// `$lookup`.
+pub struct Lookup {
+    /// The other collection.
+    pub from: String,
+    /// The local and the foreign path.
+    paths: Option<(Vec<String>, Vec<String>)>,
+    variables: Vec<u8>,
+    pipeline: Vec<u8>,
+    target: Vec<String>,
+    context: Context,
+}
+
+/// Documents of the other collection.
+#[derive(Default)]
+pub struct Foreign {
+    documents: Vec<Bytes>,
+    /// The values on the foreign path, each with the place of its document.
+    index: BTreeSet<(DocumentKey, usize)>,
+    bytes: usize,
+}
+
+impl Lookup {
+    pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Lookup> {
+        let names = ["from", "as", "localField", "foreignField", "let", "pipeline"];
+        let [from, target, local, foreign, variables, pipeline] = named(stage, names, 2)?;
+        let paths = match (local, foreign, pipeline) {
+            (Some(_), Some(_), _) => Some((field_path(local)?, field_path(foreign)?)),
+            (None, None, Some(_)) => None,
+            _ => return Err(needs(stage, "localField and foreignField, or a pipeline")),
+        };
+        let variables = variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_of)?;
+        // A wrong pipeline is refused even if no document reaches it. Its variables are empty strings for that.
+        let mut blanks = Vec::new();
+        for variable in members(variables)? {
+            Expression::parse(variable, context)?;
+            blanks.push((variable.name, Value::from("")));
+        }
+        if let Some(pipeline) = pipeline {
+            nested(
+                pipeline,
+                &context.with_variables(&Value::document(blanks)?.bytes, Value::missing())?,
+            )?;
+        }
+        Ok(Lookup {
+            from: text(from)?.to_owned(),
+            paths,
+            variables: variables.to_vec(),
+            pipeline: pipeline
+                .map_or(&raw::EMPTY_DOCUMENT[..], |pipeline| pipeline.value)
+                .to_vec(),
+            target: field_path(target)?,
+            context: context.clone(),
+        })
+    }
+
+    /// Whether the candidates depend on the documents.
+    pub fn is_by_field(&self) -> bool {
+        self.paths.is_some()
+    }
+
+    /// Whether the result is the same for all documents.
+    fn is_constant(&self) -> bool {
+        self.paths.is_none() && self.variables == raw::EMPTY_DOCUMENT
+    }
+
+    /// The pipeline that reads the candidates for these documents from the other collection.
+    pub fn candidates(&self, documents: &[Bytes]) -> Result<Vec<Stage>> {
+        match &self.paths {
+            Some((local, foreign)) => {
+                let filter = equal_to_any(foreign, &self.local_values(local, documents)?)?;
+                Ok(vec![Stage::matching(framed(&filter.bytes)?, &self.context)?])
+            }
+            None if self.is_constant() => Stage::parse_all(&self.pipeline, &self.context),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Adds a candidate, and returns the memory of all.
+    pub fn keep(&self, candidates: &mut Foreign, document: &[u8]) -> Result<usize> {
+        let (document, mut values) = (Bytes::copy_from_slice(document), Vec::new());
+        if let Some((_, foreign)) = &self.paths {
+            root(document.clone()).leaves(foreign, &mut values)?;
+        }
+        for value in values {
+            let key = value.key(&self.context.collation)?;
+            candidates.bytes += key.0.len() + VALUE_OVERHEAD;
+            candidates.index.insert((key, candidates.documents.len()));
+        }
+        candidates.bytes += document.len() + VALUE_OVERHEAD;
+        candidates.documents.push(document);
+        Ok(candidates.bytes)
+    }
+
+    /// The candidates that belong to one document.
+    pub fn matches(&self, candidates: &Foreign, document: &Bytes) -> Result<Vec<Bytes>> {
+        let Some((local, foreign)) = &self.paths else {
+            return Ok(candidates.documents.clone());
+        };
+        let values = self.local_values(local, std::slice::from_ref(document))?;
+        // The index has neither missing fields nor whole arrays, and takes a number in a path only as a position.
+        let is_indexed = values
+            .values()
+            .all(|value| !value.is_nullish() && value.kind != kind::ARRAY)
+            && foreign.iter().all(|part| part.parse::<u32>().is_err());
+        if is_indexed {
+            let entries = values
+                .into_keys()
+                .flat_map(|key| candidates.index.range((key.clone(), 0)..(key, usize::MAX)));
+            let places: BTreeSet<usize> = entries.map(|(_, place)| *place).collect();
+            return Ok(places
+                .into_iter()
+                .map(|place| candidates.documents[place].clone())
+                .collect());
+        }
+        let filter = Filter::in_context(&equal_to_any(foreign, &values)?.bytes, &self.context)?;
+        let kept = |candidate: &Bytes| {
+            filter
+                .matches(candidate)
+                .map(|matches| matches.then(|| candidate.clone()))
+                .transpose()
+        };
+        candidates.documents.iter().filter_map(kept).collect()
+    }
+
+    /// The pipeline for the matches of one document, with its variables.
+    pub fn pipeline(&self, document: &Bytes) -> Result<(Vec<Stage>, Context)> {
+        let context = self.context.with_variables(&self.variables, root(document.clone()))?;
+        let stages = if self.is_constant() {
+            Vec::new()
+        } else {
+            Stage::parse_all(&self.pipeline, &context)?
+        };
+        Ok((stages, context))
+    }
+
+    /// The document with the results of its pipeline.
+    pub fn joined(&self, document: Bytes, results: Vec<Bytes>) -> Result<Bytes> {
+        Ok(root(document)
+            .with(&self.target, Value::array(results.into_iter().map(root))?)?
+            .bytes)
+    }
+
+    fn local_values(&self, path: &[String], documents: &[Bytes]) -> Result<BTreeMap<DocumentKey, Value>> {
+        let mut values = Vec::new();
+        for document in documents {
+            let before = values.len();
+            root(document.clone()).leaves(path, &mut values)?;
+            if values.len() == before {
+                values.push(Value::null());
+            }
+        }
+        values
+            .into_iter()
+            .map(|value| Ok((value.key(&self.context.collation)?, value)))
+            .collect()
+    }
+}
+
+fn equal_to_any(path: &[String], values: &BTreeMap<DocumentKey, Value>) -> Result<Value> {
+    let condition = |operator, value| Value::document([(path.join("."), Value::document([(operator, value)])?)]);
+    // In $in, a regular expression would be a pattern.
+    let (patterns, plain): (Vec<_>, Vec<_>) = values.values().cloned().partition(|value| value.kind == kind::REGEX);
+    let conditions = patterns.into_iter().map(|pattern| condition("$eq", pattern));
+    let conditions: Result<Vec<_>> = conditions.chain([condition("$in", Value::array(plain)?)]).collect();
+    Value::document([("$or", Value::array(conditions?)?)])
+}

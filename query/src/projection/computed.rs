@@ -1,0 +1,167 @@
+//! Projections with computed fields, and `$addFields`.
+
+use std::collections::BTreeMap;
+
+use headwater_model::limits;
+use headwater_oplog::raw::{self, BsonFault, Element, kind};
+use headwater_oplog::validate;
+
+use crate::error::{Result, at_most, invalid, quoted};
+use crate::expression::{Expression, Parser, Scope};
+use crate::owned::Value;
+use crate::value::{self, members};
+use crate::{Context, path};
+
+#[derive(Clone, Debug)]
+pub struct Computed {
+    root: Node,
+    /// Whether fields without a rule stay, and numbers are values: `$addFields`.
+    adds: bool,
+    context: Context,
+}
+
+/// The rules for the fields of one document.
+#[derive(Clone, Debug, Default)]
+struct Node {
+    /// In the order of the query, in which new fields are appended.
+    rules: Vec<(String, Rule)>,
+    places: BTreeMap<Vec<u8>, usize>,
+    /// Whether a rule in or below this node computes.
+    computes: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Include,
+    Exclude,
+    Compute(Expression),
+    Nested(Node),
+}
+
+impl Computed {
+    pub fn parse(specification: &[u8], adds: bool, context: &Context) -> Result<Computed> {
+        let mut leaves = Vec::new();
+        flatten(specification, &[], &mut leaves)?;
+        let (mut root, mut parser) = (Node::default(), Parser::new(context));
+        for (path, leaf) in leaves {
+            let wrong = |problem| invalid(format!("{} {problem}", quoted(path.join("."))));
+            let rule = match leaf {
+                _ if !adds && leaf.document() == Some(&raw::EMPTY_DOCUMENT) => {
+                    return Err(wrong("has an empty projection: use $literal"));
+                }
+                _ if adds || !is_flag(leaf) => Rule::Compute(parser.expression(leaf)?),
+                _ if value::is_truthy(leaf) => Rule::Include,
+                _ if path == ["_id"] => Rule::Exclude,
+                _ => return Err(wrong("is excluded beside a computed field: only _id may be")),
+            };
+            if !root.insert(&path, rule) {
+                return Err(wrong("overlaps another path: keep one of them"));
+            }
+        }
+        root.insert(&["_id".to_owned()], Rule::Include);
+        Ok(Computed {
+            root,
+            adds,
+            context: context.clone(),
+        })
+    }
+
+    /// Whether a projection has anything but 1 and 0.
+    pub fn is_needed_for(specification: &[u8]) -> Result<bool> {
+        let mut leaves = Vec::new();
+        flatten(specification, &[], &mut leaves)?;
+        Ok(leaves.iter().any(|(_, leaf)| !is_flag(*leaf)))
+    }
+
+    pub fn apply(&self, document: Value) -> Result<Value> {
+        let mut scope = Scope::new(document.clone(), &self.context);
+        let result = self.nested(&self.root, &document, &mut scope, 0)?;
+        // `$reduce` can nest deeper than any stored document, and readers of the result recurse.
+        validate::document(&result.bytes)?;
+        Ok(result)
+    }
+
+    fn nested(&self, node: &Node, value: &Value, scope: &mut Scope<'_>, depth: usize) -> Result<Value> {
+        if depth >= limits::BSON_MAX_DEPTH {
+            return Err(BsonFault::TooDeep.into());
+        }
+        let present = match value.kind {
+            kind::ARRAY => {
+                let items = value
+                    .items()?
+                    .into_iter()
+                    .map(|item| self.nested(node, &item, scope, depth + 1));
+                return Value::array(
+                    items
+                        .collect::<Result<Vec<_>>>()?
+                        .into_iter()
+                        .filter(|item| !item.is_missing()),
+                );
+            }
+            kind::DOCUMENT => value.fields()?,
+            _ if node.computes => Vec::new(),
+            _ => return Ok(Value::missing()),
+        };
+        let mut apply = |rule: &Rule, value| match rule {
+            Rule::Include => Ok(value),
+            Rule::Exclude => Ok(Value::missing()),
+            Rule::Compute(expression) => scope.evaluate(expression),
+            Rule::Nested(inner) => self.nested(inner, &value, scope, depth + 1),
+        };
+        let (mut fields, mut is_applied) = (Vec::new(), vec![false; node.rules.len()]);
+        for (name, value) in present {
+            match node.places.get(name).map(|place| (*place, &node.rules[*place].1)) {
+                None | Some((_, Rule::Compute(_))) if !self.adds => {}
+                None => fields.push((name, value)),
+                Some((place, rule)) => {
+                    is_applied[place] = true;
+                    fields.push((name, apply(rule, value)?));
+                }
+            }
+        }
+        for ((name, rule), _) in node.rules.iter().zip(is_applied).filter(|(_, is_applied)| !is_applied) {
+            fields.push((name.as_bytes(), apply(rule, Value::missing())?));
+        }
+        Value::document(fields)
+    }
+}
+
+impl Node {
+    /// Returns whether the path was free.
+    fn insert(&mut self, path: &[String], rule: Rule) -> bool {
+        let Some((name, rest)) = path.split_first() else {
+            return false;
+        };
+        self.computes |= matches!(rule, Rule::Compute(_));
+        let place = *self.places.entry(name.as_bytes().to_vec()).or_insert(self.rules.len());
+        if place == self.rules.len() {
+            if rest.is_empty() {
+                self.rules.push((name.clone(), rule));
+                return true;
+            }
+            self.rules.push((name.clone(), Rule::Nested(Node::default())));
+        }
+        match &mut self.rules[place].1 {
+            Rule::Nested(inner) => inner.insert(rest, rule),
+            _ => false,
+        }
+    }
+}
+
+fn is_flag(leaf: Element<'_>) -> bool {
+    leaf.kind == kind::BOOL || value::is_number(leaf)
+}
+
+/// Lists the values of a nested specification with their whole paths.
+fn flatten<'a>(fields: &'a [u8], prefix: &[String], leaves: &mut Vec<(Vec<String>, Element<'a>)>) -> Result<()> {
+    for field in members(fields)? {
+        let path = [prefix, &path::parse_strictly(field.name)?].concat();
+        at_most(path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+        at_most(leaves.len(), limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
+        match field.document() {
+            Some(inner) if inner != raw::EMPTY_DOCUMENT && !value::is_operator(field) => flatten(inner, &path, leaves)?,
+            _ => leaves.push((path, field)),
+        }
+    }
+    Ok(())
+}
