@@ -3,6 +3,7 @@
 //! Documents, filters and values travel as text, so that no JSON parser rounds their numbers or reorders their fields.
 //! Requests take the syntax of mongosh or Extended JSON; answers have Extended JSON.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
@@ -49,6 +50,57 @@ pub struct QueryRequest {
     /// The member and the limits.
     #[serde(default)]
     pub options: ReadOptions,
+}
+
+/// Lists the collections and views at a point in time, as BSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DefinitionsRequest {
+    /// The point in time.
+    pub at: At,
+    /// Whether documents and bytes are estimated too, which reads the blocks that changed lately.
+    #[serde(default)]
+    pub sizes: bool,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// Reads documents of one collection as BSON: by `_id`, or in the order of insertion if it is capped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ScanRequest {
+    /// The collection, as `db.collection`.
+    pub namespace: String,
+    /// The point in time.
+    pub at: At,
+    /// A BSON document in base64, with the documents `filter`, `collation` and `variables`.
+    pub selection: String,
+    /// The `resume_token` of the batch after which the scan continues.
+    pub resume_after: Option<String>,
+    /// The most documents that are returned or counted.
+    pub limit: Option<u64>,
+    /// Whether only the number of documents is returned.
+    #[serde(default)]
+    pub count: bool,
+    /// The member and the limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// BSON documents, which follow their line back to back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BsonBatch {
+    /// The number of bytes between this line and the next one.
+    pub bytes: u64,
+    /// The place in a scan after these documents.
+    pub resume_token: Option<String>,
+    /// The documents.
+    #[serde(skip)]
+    pub documents: Bytes,
 }
 
 /// Searches the stored oplog for bursts of changes.
@@ -186,6 +238,10 @@ pub enum PastLine {
     To(Position),
     /// A document that a query found.
     Document(String),
+    /// Documents of a scan, or definitions.
+    Batch(BsonBatch),
+    /// The version of MongoDB that the source had, before the definitions.
+    ServerVersion(String),
     /// The number of documents that a query found.
     Count(u64),
     /// A burst of changes.

@@ -13,7 +13,10 @@ use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
-use headwater_protocol::past::{ChangesRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, VersionsRequest};
+use headwater_protocol::past::{
+    ChangesRequest, DefinitionsRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, ScanRequest,
+    VersionsRequest,
+};
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
     SnapshotChange,
@@ -54,6 +57,8 @@ fn schemas() -> Map<String, Value> {
             RestoreRequest,
             RestoreOrder,
             QueryRequest,
+            DefinitionsRequest,
+            ScanRequest,
             ChangesRequest,
             VersionsRequest,
             DiffRequest,

@@ -364,7 +364,10 @@ fn mark_clustered(index: &mut Document) {
     }
 }
 
-fn described(collection: &headwater_head::Collection, count: Count) -> Result<PointInTimeCollection, MaterializeFault> {
+pub(crate) fn described(
+    collection: &headwater_head::Collection,
+    count: Count,
+) -> Result<PointInTimeCollection, MaterializeFault> {
     let namespace = collection.namespace().clone();
     let document = |raw: &Bytes| {
         definitions::decode(raw).map_err(|detail| MaterializeFault::Definition {

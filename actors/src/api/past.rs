@@ -3,13 +3,17 @@
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::Refusal;
-use headwater_protocol::past::{ChangesRequest, DiffRequest, QueryRequest, ReadOptions, VersionsRequest};
+use headwater_protocol::past::{
+    ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
+};
 use headwater_protocol::redact;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::listing::Listing;
 use headwater_restore::past::live::LiveDatabase;
 use headwater_restore::past::query::Query;
-use headwater_restore::past::{diff, namespace, source_diff, versions};
+use headwater_restore::past::scan::Scan;
+use headwater_restore::past::{Resumable, diff, namespace, source_diff, versions};
 
 use crate::api::backup::Backup;
 use crate::base::archive::ArchiveStream;
@@ -21,17 +25,35 @@ impl Backup {
     /// Finds documents at an instant.
     pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, Refusal> {
         let (at, options) = (request.at.clone(), request.options.clone());
-        let query = Query::new(request)?;
-        let subject = self.subject(name, &options).await?;
-        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
-            if let Some(keys) = query.keys(None) {
-                let dataset = reading.open_keys(&at, &query.namespace, &keys).await?;
-                if query.keys(Some(&dataset)) == Some(keys) {
-                    return query.run(&dataset, &out).await;
-                }
-            }
-            let dataset = reading.open(&at, &Namespaces::One(query.namespace.clone())).await?;
-            query.run(&dataset, &out).await
+        self.read_instant(name, at, &options, Query::new(request)?).await
+    }
+
+    /// Reads documents at an instant as BSON.
+    pub async fn scan(&self, name: &DeploymentName, request: ScanRequest) -> Result<ArchiveStream, Refusal> {
+        let scan = Scan::new(&request)?;
+        self.read_instant(name, request.at, &request.options, scan).await
+    }
+
+    /// Lists the collections and views at an instant.
+    pub async fn definitions(
+        &self,
+        name: &DeploymentName,
+        request: DefinitionsRequest,
+    ) -> Result<ArchiveStream, Refusal> {
+        let listing = Listing { sizes: request.sizes };
+        self.read_instant(name, request.at, &request.options, listing).await
+    }
+
+    async fn read_instant(
+        &self,
+        name: &DeploymentName,
+        at: At,
+        options: &ReadOptions,
+        work: impl Resumable + 'static,
+    ) -> Result<ArchiveStream, Refusal> {
+        let subject = self.subject(name, options).await?;
+        answer(&self.node.past_reads, subject, options, |reading, out| async move {
+            reading.run(at, work, &out).await
         })
         .await
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_head::difference::Lookup;
-use headwater_head::{Collection, Scan};
+use headwater_head::{Collection, Count, Scan};
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 
-use super::unreadable;
+use super::{Lines, unreadable};
 use crate::materialize::PointInTimeData;
 use crate::routing::{CollectionPlacement, Routing, ShardKey, Table};
 use crate::source::views;
@@ -22,7 +23,7 @@ pub struct Dataset {
     pub at: Ts,
     /// A warning for each replica set whose backup was repaired later, and so may be wrong at this instant.
     pub doubts: Vec<String>,
-    members: Vec<Arc<PointInTimeData>>,
+    pub(super) members: Vec<Arc<PointInTimeData>>,
     collections: BTreeMap<Namespace, Vec<Part>>,
 }
 
@@ -30,8 +31,8 @@ pub struct Dataset {
 pub(super) struct Part {
     /// Empty unless the replica set is a shard.
     pub shard: String,
-    data: Arc<PointInTimeData>,
-    uuid: CollectionUuid,
+    pub data: Arc<PointInTimeData>,
+    pub uuid: CollectionUuid,
     /// The chunks, if the collection is sharded.
     table: Option<Arc<Table>>,
 }
@@ -102,6 +103,30 @@ impl Dataset {
         self.members.push(data);
     }
 
+    /// Sends the instant and the warnings about it.
+    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+        out.send(PastLine::At(self.at.into())).await?;
+        for doubt in &self.doubts {
+            out.remark(doubt.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
+    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, Refusal> {
+        let mut sum = Count {
+            is_exact: true,
+            ..Count::default()
+        };
+        for part in self.parts(name) {
+            let count = part.data.head().count(part.uuid).await.map_err(unreadable)?;
+            sum.documents += count.documents;
+            sum.bytes += count.bytes;
+            sum.is_exact &= count.is_exact && part.table.is_none();
+        }
+        Ok(sum)
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &Namespace> {
         self.collections.keys()
     }
@@ -135,7 +160,7 @@ impl Dataset {
             let found = views(&**member).await.map_err(Refusal::internal)?;
             if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
                 return Err(Refusal::invalid(format!(
-                    "{name} is a view or a time series, which only a server can compute; its data are in {}.{}",
+                    "{name} is a view or a time series; its data are in {}.{}, and `headwater open` computes views",
                     name.db, view.view_on
                 )));
             }
@@ -153,10 +178,17 @@ impl Dataset {
         parts.collect::<Result<_, _>>().map(ByKey)
     }
 
-    /// Reads the documents of a collection within a range of keys.
-    pub(super) fn in_order(&self, name: &Namespace, range: KeyRange) -> Result<InOrder<'_>, Refusal> {
+    /// Reads the documents of a collection within a range of keys, from its begin or after a place.
+    pub(super) fn in_order(
+        &self,
+        name: &Namespace,
+        mut range: KeyRange,
+        after: Option<Place>,
+    ) -> Result<InOrder<'_>, Refusal> {
+        range.from = range.from.max(after.as_ref().map(|(key, _)| key.clone()));
+        let is_done = range.to.is_some() && range.to < range.from;
         let mut scans = Vec::new();
-        for part in self.parts(name) {
+        for part in self.parts(name).iter().filter(|_| !is_done) {
             let scan = part.data.head().scan(part.uuid, range.from.clone());
             scans.push((part, scan.map_err(unreadable)?));
         }
@@ -164,6 +196,7 @@ impl Dataset {
             behind: (0..scans.len()).collect(),
             scans,
             next: BTreeMap::new(),
+            after,
             last: range.to,
         })
     }
@@ -187,30 +220,37 @@ impl ByKey<'_> {
     }
 }
 
+/// The place of a document in a scan: its key, and the number of its shard, since several can have the key.
+pub(super) type Place = (DocumentKey, usize);
+
 /// Merges the scans of all shards in the order of keys.
 pub(super) struct InOrder<'a> {
     scans: Vec<(&'a Part, Scan)>,
-    /// The next document of each scan, by key and number of the scan.
-    next: BTreeMap<(DocumentKey, usize), Bytes>,
+    /// The next document of each scan.
+    next: BTreeMap<Place, Bytes>,
+    after: Option<Place>,
     /// The scans whose next document is not read yet.
     behind: Vec<usize>,
     last: Option<DocumentKey>,
 }
 
 impl InOrder<'_> {
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<(Place, Bytes)>, Refusal> {
+        // A block has many documents, and a filter can take long for each.
+        tokio::task::coop::consume_budget().await;
         while let Some(number) = self.behind.pop() {
             let (part, scan) = &mut self.scans[number];
             while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
-                if part.owns(&document)? {
-                    self.next.insert((key, number), document);
+                let place = (key, number);
+                if self.after.as_ref() < Some(&place) && part.owns(&document)? {
+                    self.next.insert(place, document);
                     break;
                 }
             }
         }
-        Ok(self.next.pop_first().map(|((_, number), document)| {
-            self.behind.push(number);
-            document
-        }))
+        Ok(self
+            .next
+            .pop_first()
+            .inspect(|((_, number), _)| self.behind.push(*number)))
     }
 }

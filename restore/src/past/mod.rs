@@ -1,6 +1,7 @@
 //! Reads the past of a deployment without restoring it.
 //!
 //! * [`dataset`]: a deployment at one instant, as its routers show it; [`query`] searches it, [`diff`] compares two.
+//! * [`listing`] and [`scan`]: its definitions and documents as BSON.
 //! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
 //! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
 //! * [`bursts`] and [`versions`]: what users see of those changes (pure).
@@ -12,20 +13,42 @@ pub mod bursts;
 pub mod dataset;
 pub mod diff;
 mod json;
+pub mod listing;
 pub mod live;
 pub mod meter;
 pub mod query;
 pub mod replay;
 pub mod rewind;
+pub mod scan;
 pub mod source_diff;
 pub mod stretches;
 pub mod versions;
 
+use std::collections::BTreeSet;
+
 use headwater_head::HeadError;
 use headwater_model::{Namespace, limits, readable};
+use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_protocol::past::PastLine;
+use headwater_protocol::past::{BsonBatch, PastLine};
+use headwater_query::Filter;
 use tokio::sync::mpsc;
+
+use self::dataset::Dataset;
+use crate::naming::Namespaces;
+
+/// Work on one instant that remembers how far it has come.
+pub trait Resumable: Send + Sync {
+    /// The collections whose documents it reads.
+    fn collections(&self) -> Namespaces;
+
+    /// The keys of all documents of users that it reads, if they are few. The collation of a collection can widen them, so
+    /// the answer without a `dataset` is a guess.
+    fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>>;
+
+    /// Does the remaining work. After an error of the stores it can be called with another dataset of the same instant.
+    fn resume(&mut self, dataset: &Dataset, out: &Lines) -> impl Future<Output = Result<(), Refusal>> + Send;
+}
 
 /// Takes the lines of an answer.
 pub struct Lines(pub mpsc::Sender<PastLine>);
@@ -37,6 +60,15 @@ impl Lines {
         sent.map_err(|_| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
     }
 
+    async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), Refusal> {
+        let batch = BsonBatch {
+            bytes: documents.len() as u64,
+            resume_token,
+            documents: documents.into(),
+        };
+        self.send(PastLine::Batch(batch)).await
+    }
+
     /// Sends a remark.
     pub async fn remark(&self, text: String) -> Result<(), Refusal> {
         self.send(PastLine::Remark(text)).await
@@ -46,6 +78,17 @@ impl Lines {
 /// Parses the name of one collection.
 pub fn namespace(text: &str) -> Result<Namespace, Refusal> {
     Namespace::parse(text).ok_or_else(|| Refusal::invalid(format!("{text:?} names no collection; write db.collection")))
+}
+
+/// The keys of all documents that can match, if a filter names a few values of `_id`.
+fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
+    let points = filter
+        .id_ranges()
+        .into_iter()
+        .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
+    points
+        .collect::<Option<BTreeSet<_>>>()
+        .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
 }
 
 fn unreadable(error: HeadError) -> Refusal {

@@ -1,26 +1,27 @@
 //! Finds the documents of one collection that match a filter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bson::{RawDocument, RawDocumentBuf};
-use headwater_model::{Namespace, limits};
+use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{PastLine, QueryRequest};
-use headwater_query::{Collation, Filter, Projection, QueryError, Sort, SortKey, parse_document};
+use headwater_query::{Collation, Filter, Projection, QueryError, Sort, Sorted, parse_document};
 
-use super::dataset::Dataset;
-use super::{Lines, check_memory, json, namespace};
-
-/// Memory of a sorted document beside its bytes: the node of the map, and the allocations of key and document.
-const SORTED_OVERHEAD: usize = 128;
+use super::dataset::{Dataset, Place};
+use super::{Lines, Resumable, check_memory, json, named_keys, namespace};
+use crate::naming::Namespaces;
 
 /// A request whose texts are valid.
 pub struct Query {
-    /// The collection.
-    pub namespace: Namespace,
+    namespace: Namespace,
     request: QueryRequest,
+    /// The last document that was read.
+    place: Option<Place>,
+    found: u64,
+    sorted: Sorted,
 }
 
 struct Compiled {
@@ -45,6 +46,9 @@ impl Query {
     pub fn new(request: QueryRequest) -> Result<Query, Refusal> {
         let query = Query {
             namespace: namespace(&request.namespace)?,
+            place: None,
+            found: 0,
+            sorted: Sorted::new(request.limit.unwrap_or(u64::MAX)),
             request,
         };
         query.compile(None)?;
@@ -77,22 +81,25 @@ impl Query {
         })
     }
 
-    /// The keys of all documents that can match, if the filter names a few values of `_id`. The collation of the collection
-    /// can widen them, so the answer without a `dataset` is a guess.
-    pub fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
+    async fn send(&self, document: &[u8], out: &Lines) -> Result<(), Refusal> {
+        out.send(PastLine::Document(json::text(document, self.request.canonical)?))
+            .await
+    }
+}
+
+impl Resumable for Query {
+    fn collections(&self) -> Namespaces {
+        Namespaces::One(self.namespace.clone())
+    }
+
+    fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
         let collection = dataset.and_then(|dataset| dataset.definition(&self.namespace));
         let collation = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
-        let ranges = self.compile(collation).ok()?.filter.id_ranges();
-        let points = ranges
-            .into_iter()
-            .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
-        points
-            .collect::<Option<BTreeSet<_>>>()
-            .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
+        named_keys(&self.compile(collation).ok()?.filter)
     }
 
     /// Sends the documents, and then their number.
-    pub async fn run(&self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
         let options = dataset.require(&self.namespace).await?.options();
         let option = |name| raw::find(options, name).map_err(Refusal::internal);
         let Compiled {
@@ -100,11 +107,7 @@ impl Query {
             projection,
             sort,
         } = self.compile(option("collation")?.and_then(|spec| spec.document()))?;
-        out.send(PastLine::At(dataset.at.into())).await?;
-        for doubt in &dataset.doubts {
-            out.remark(doubt.clone()).await?;
-        }
-        if option("timeseries")?.is_some() {
+        if option("timeseries")?.is_some() && self.place.is_none() {
             out.remark("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;
         }
@@ -113,61 +116,40 @@ impl Query {
             None => Ok(document.to_vec()),
         };
         let limit = self.request.limit.unwrap_or(u64::MAX);
-        let (mut found, mut sorted) = (0, Sorted::default());
         for range in filter.id_ranges() {
-            let mut documents = dataset.in_order(&self.namespace, range)?;
-            while (found < limit || sort.is_some())
-                && let Some(document) = documents.next().await?
+            let mut documents = dataset.in_order(&self.namespace, range, self.place.clone())?;
+            while (self.found < limit || sort.is_some())
+                && let Some((place, document)) = documents.next().await?
             {
+                self.place = Some(place);
                 if !filter.matches(&document).map_err(Refusal::invalid)? {
                     continue;
                 }
-                found += 1;
+                self.found += 1;
                 match &sort {
                     Some(sort) => {
-                        let key = sort.key(&document).map_err(Refusal::invalid)?;
-                        sorted.add((key, found), project(&document)?, limit)?;
+                        self.sorted
+                            .add(sort.key(&document).map_err(Refusal::invalid)?, &project(&document)?);
+                        check_sorted(&self.sorted)?;
                     }
                     None if self.request.count => {}
                     None => self.send(&project(&document)?, out).await?,
                 }
             }
         }
-        for document in sorted.documents.into_values() {
+        while let Some(document) = self.sorted.pop() {
             self.send(&document, out).await?;
         }
-        out.send(PastLine::Count(found.min(limit))).await
-    }
-
-    async fn send(&self, document: &[u8], out: &Lines) -> Result<(), Refusal> {
-        out.send(PastLine::Document(json::text(document, self.request.canonical)?))
-            .await
+        out.send(PastLine::Count(self.found.min(limit))).await
     }
 }
 
-/// The first documents in the order of a sort; those with equal keys in the order in which they were found.
-#[derive(Default)]
-struct Sorted {
-    documents: BTreeMap<(SortKey, u64), Vec<u8>>,
-    bytes: usize,
-}
-
-impl Sorted {
-    fn add(&mut self, place: (SortKey, u64), document: Vec<u8>, limit: u64) -> Result<(), Refusal> {
-        let size = |key: &SortKey, document: &[u8]| key.as_bytes().len() + document.len() + SORTED_OVERHEAD;
-        self.bytes += size(&place.0, &document);
-        self.documents.insert(place, document);
-        if self.documents.len() as u64 > limit
-            && let Some(((key, _), last)) = self.documents.pop_last()
-        {
-            self.bytes -= size(&key, &last);
-        }
-        check_memory(
-            self.bytes,
-            "the documents to sort",
-            "give --limit, --projection or a narrower --filter",
-        )
-    }
+fn check_sorted(sorted: &Sorted) -> Result<(), Refusal> {
+    check_memory(
+        sorted.bytes(),
+        "the documents to sort",
+        "give --limit, --projection or a narrower --filter",
+    )
 }
 
 #[cfg(test)]
@@ -179,9 +161,10 @@ mod tests {
     #[test]
     fn a_sort_over_the_memory_limit_is_refused_unless_its_own_limit_bounds_it() {
         let sort = |limit| {
-            let mut sorted = Sorted::default();
+            let mut sorted = Sorted::new(limit);
             let count = (PAST_MEMORY_MAX_BYTES / MIB) as u64;
-            (0..=count).try_for_each(|n| sorted.add((SortKey::default(), n), vec![0; MIB], limit))
+            (0..=count).for_each(|_| sorted.add(Default::default(), &vec![0; MIB]));
+            check_sorted(&sorted)
         };
         assert_eq!(sort(3), Ok(()));
         assert!(sort(u64::MAX).unwrap_err().message.contains("--limit"));

@@ -37,8 +37,8 @@ pub async fn run(
             Some(found) => (Some(live.defined(found).await?), live.documents(found, meter).await?),
             None => (None, stream::empty().boxed()),
         };
-        let stored = stream::try_unfold(from.in_order(name, KeyRange::ALL)?, |mut scan| async move {
-            Ok(scan.next().await?.map(|document| (document, scan)))
+        let stored = stream::try_unfold(from.in_order(name, KeyRange::ALL, None)?, |mut scan| async move {
+            Ok(scan.next().await?.map(|(_, document)| (document, scan)))
         });
         let (mut before, mut after) = (Side::new(stored.boxed()).await?, Side::new(documents).await?);
         let mut report = Report::new(name, from, defined, show, out);

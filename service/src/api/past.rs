@@ -3,11 +3,13 @@
 
 use actix_web::HttpResponse;
 use headwater_actors::ArchiveStream;
-use headwater_protocol::past::{ChangesRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
+use headwater_protocol::past::{
+    ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, ScanRequest, VersionsRequest,
+};
 use headwater_protocol::redact;
 
 use crate::access::Authorized;
-use crate::archive::streamed;
+use crate::archive::{Archive, streamed};
 use crate::audit::Details;
 use crate::endpoint::{Answer, Content, Endpoint, Output, post};
 use crate::permissions::Permission::Restore;
@@ -16,6 +18,8 @@ use crate::permissions::Permission::Restore;
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
         post("/api/v1/deployments/{name}/query", Restore, "query", "Finds documents at a point in time. Each line of the answer is a `PastLine`.", query),
+        post("/api/v1/deployments/{name}/definitions", Restore, "open", "Lists collections and views at a point in time. The answer has `PastLine`s, and BSON after each `batch`.", definitions),
+        post("/api/v1/deployments/{name}/scan", Restore, "open", "Reads documents at a point in time. The answer has `PastLine`s, and BSON after each `batch`.", scan),
         post("/api/v1/deployments/{name}/changes", Restore, "changes", "Searches the stored oplog for bursts of changes. Each line of the answer is a `PastLine`.", changes),
         post("/api/v1/deployments/{name}/versions", Restore, "history", "Lists the versions of a document. Each line of the answer is a `PastLine`.", versions),
         post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time, or one with the live database. Each line of the answer is a `PastLine`.", diff),
@@ -57,6 +61,16 @@ fn audit_read(request: &Authorized, namespaces: &str) {
 async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {
     audit_read(&request, &body.namespace);
     Ok(Lines(request.backup.query(&request.deployment()?, body).await?))
+}
+
+async fn definitions(request: Authorized, body: DefinitionsRequest) -> Answer<Archive> {
+    audit_read(&request, "the list of collections");
+    Ok(Archive(request.backup.definitions(&request.deployment()?, body).await?))
+}
+
+async fn scan(request: Authorized, body: ScanRequest) -> Answer<Archive> {
+    audit_read(&request, &body.namespace);
+    Ok(Archive(request.backup.scan(&request.deployment()?, body).await?))
 }
 
 async fn changes(request: Authorized, body: ChangesRequest) -> Answer<Lines> {

@@ -132,7 +132,9 @@ async fn forward(
         };
         let Some(line) = line else { return Ok(chunk) };
         append(&mut chunk, &line);
-        if chunk.len() >= CHUNK_BYTES || matches!(line, PastLine::Progress(_) | PastLine::Rewind(_)) {
+        if chunk.len() >= CHUNK_BYTES
+            || matches!(line, PastLine::Progress(_) | PastLine::Rewind(_) | PastLine::Batch(_))
+        {
             writer.write(std::mem::take(&mut chunk).into()).await?;
         }
     }
@@ -142,4 +144,7 @@ fn append(chunk: &mut Vec<u8>, line: &PastLine) {
     // This cannot fail: a line has only strings and integers, and a vector takes every write.
     _ = serde_json::to_writer(&mut *chunk, line);
     chunk.push(b'\n');
+    if let PastLine::Batch(batch) = line {
+        chunk.extend_from_slice(&batch.documents);
+    }
 }

@@ -1,7 +1,7 @@
 //! Opens a deployment at an instant, with the images that a restore would choose.
 //!
 //! The control state does not keep these images for the reader: that would take two commands for each query. An image
-//! that expires meanwhile stays readable until a groom, and after that the request fails and says why.
+//! that expires meanwhile stays readable until a groom, and after that [`Reading::run`] continues with another image.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::dataset::Dataset;
 use headwater_restore::past::meter::Meter;
+use headwater_restore::past::{Lines, Resumable};
 use headwater_restore::plan::{Base, Plan};
 use headwater_restore::routing::Routing;
 use headwater_store::blocks::Blocks;
@@ -135,6 +136,41 @@ impl Reading {
         Ok(dataset)
     }
 
+    /// Runs `work` on an instant. If its image is removed meanwhile, the same instant is built from another one.
+    pub async fn run(&self, mut at: At, mut work: impl Resumable, out: &Lines) -> Result<(), Refusal> {
+        let mut is_announced = false;
+        loop {
+            let attempt = async {
+                let dataset = self.open_for(&at, &work).await?;
+                at = At::Position(dataset.at.into());
+                if !std::mem::replace(&mut is_announced, true) {
+                    dataset.announce(out).await?;
+                }
+                work.resume(&dataset, out).await
+            };
+            match attempt.await {
+                Err(refusal) if self.is_from_expiry(&refusal) => self.opened.lock().clear(),
+                outcome => return outcome,
+            }
+            tracing::info!("a request about the past continues with another image, because its own has expired");
+        }
+    }
+
+    /// Opens no more of an instant than `work` reads.
+    async fn open_for(&self, at: &At, work: &impl Resumable) -> Result<Dataset, Refusal> {
+        let names = work.collections();
+        if let Some(keys) = work.keys(None) {
+            let dataset = match &names {
+                Namespaces::One(name) => self.open_keys(at, name, &keys).await?,
+                _ => self.open_of(&self.subject, at, &names, Some(&keys)).await?,
+            };
+            if work.keys(Some(&dataset)) == Some(keys) {
+                return Ok(dataset);
+            }
+        }
+        self.open(at, &names).await
+    }
+
     async fn open_set(
         &self,
         set: &Arc<ReplicaSetContext>,
@@ -226,15 +262,19 @@ impl Reading {
         self.meter.counting(blocks(set))
     }
 
-    /// Adds the likely cause to an error of the stores, if an image has expired since it was opened.
-    pub(super) fn explain(&self, refusal: Refusal) -> Refusal {
-        let has_expired = || {
-            self.opened
+    /// Whether an error may come from the stores, and an image has expired since it was opened.
+    fn is_from_expiry(&self, refusal: &Refusal) -> bool {
+        matches!(refusal.kind, RefusalKind::Internal | RefusalKind::NotFound)
+            && self
+                .opened
                 .lock()
                 .iter()
                 .any(|(set, base)| image_ref(set, base).is_err())
-        };
-        if !matches!(refusal.kind, RefusalKind::Internal | RefusalKind::NotFound) || !has_expired() {
+    }
+
+    /// Adds the likely cause to such an error.
+    pub(super) fn explain(&self, refusal: Refusal) -> Refusal {
+        if !self.is_from_expiry(&refusal) {
             return refusal;
         }
         let message = format!("an image expired while it was read: {}", refusal.message);

@@ -1,0 +1,73 @@
+//! Sends the definitions of an instant as BSON: `{ns, uuid, options, indexes, count, size}` for a collection, and for a view
+//! its document of `system.views`.
+
+use std::collections::BTreeSet;
+
+use bson::{Uuid, doc};
+use headwater_head::Count;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::PastLine;
+use headwater_query::KeyRange;
+
+use super::dataset::Dataset;
+use super::{Lines, Resumable, check_memory};
+use crate::definitions;
+use crate::materialize::described;
+use crate::naming::Namespaces;
+
+/// A request for the definitions.
+pub struct Listing {
+    /// Whether `count` and `size` are estimated; otherwise they are 0.
+    pub sizes: bool,
+}
+
+impl Resumable for Listing {
+    fn collections(&self) -> Namespaces {
+        Namespaces::Nothing
+    }
+
+    fn keys(&self, _: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
+        (!self.sizes).then(BTreeSet::new)
+    }
+
+    /// It sends nothing before it has read everything, so it can begin again.
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+        let mut all = Vec::new();
+        let mut add = |definition: &[u8]| {
+            all.extend_from_slice(definition);
+            check_memory(all.len(), "the definitions", "use `headwater query`")
+        };
+        for name in dataset.names() {
+            let size = if self.sizes {
+                dataset.size(name).await?
+            } else {
+                Count::default()
+            };
+            let collection = described(dataset.require(name).await?, size).map_err(Refusal::internal)?;
+            if collection.is_temporary() {
+                continue;
+            }
+            let definition = doc! {
+                "ns": name.to_string(),
+                "uuid": Uuid::from_bytes(collection.uuid.0),
+                "options": collection.options,
+                "indexes": collection.indexes,
+                "count": collection.documents as i64,
+                "size": collection.bytes as i64,
+            };
+            add(definitions::encode(&definition).map_err(Refusal::internal)?.as_bytes())?;
+            if name.coll == "system.views" {
+                let mut views = dataset.in_order(name, KeyRange::ALL, None)?;
+                while let Some((_, view)) = views.next().await? {
+                    add(&view)?;
+                }
+            }
+        }
+        if let Some(member) = dataset.members.first() {
+            out.send(PastLine::ServerVersion(member.source_version().to_owned()))
+                .await?;
+        }
+        out.batch(all, None).await
+    }
+}
