@@ -120,6 +120,8 @@ enum Command {
     RestoreVerification(verification::RestoreVerification),
     /// Find documents as they were at a point in time
     Query(past::query::Query),
+    /// Serve a point in time as a read-only MongoDB, for mongosh, Compass and mongodump
+    Open(past::open::Open),
     /// Search the stored oplog for deletions, updates, drops and other changes
     Changes(past::changes::Changes),
     /// List every version of one document
@@ -230,6 +232,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Check(check) => ask(global, check, check::Check::run),
         Command::RestoreVerification(verification) => ask(global, verification, verification::RestoreVerification::run),
         Command::Query(query) => ask(global, query, past::query::Query::run),
+        Command::Open(open) => ask(global, open, past::open::Open::run),
         Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
         Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
         Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),

@@ -44,6 +44,19 @@ pub const EXPRESSION_MAX_BYTES: usize = 16 * DOCUMENT_MAX_BYTES;
 /// The most stages of a pipeline, with those of its views and of the pipelines around it. Each takes space on the stack.
 pub const PIPELINE_MAX_STAGES: usize = 200;
 
+/// Connections of one `headwater open`: two full pools of a driver, and their monitors.
+pub const OPEN_CONNECTIONS_MAX: usize = 256;
+/// Its cursors. An idle one holds about a mebibyte, so together they leave most of the memory free.
+pub const OPEN_CURSORS_MAX: usize = 256;
+/// How long it keeps a cursor that is not read, as MongoDB does.
+pub const OPEN_CURSOR_IDLE_SECONDS: u64 = 600;
+/// Its memory for messages and documents: ten of the largest sorts.
+pub const OPEN_MEMORY_MAX_BYTES: usize = 10 * PAST_MEMORY_MAX_BYTES;
+/// The largest message of a client, as in MongoDB.
+pub const OPEN_MESSAGE_MAX_BYTES: usize = 48_000_000;
+/// The largest message before a login. A handshake has about a kilobyte.
+pub const OPEN_HANDSHAKE_MAX_BYTES: usize = 16 * 1024;
+
 /// A sync slice is closed once it has this much BSON…
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
 /// …and never has more than this, unless a single document is larger.

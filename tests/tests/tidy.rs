@@ -8,12 +8,13 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 18] = [
+const CRATES: [(&str, &[&str]); 19] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
     ("protocol", &["model"]),
     ("query", &["model", "oplog"]),
+    ("wire", &["model", "host", "oplog", "protocol", "query"]),
     ("config", &["model"]),
     ("mongo", &["model"]),
     ("store", &["model", "host", "mongo", "protocol"]),
@@ -41,7 +42,7 @@ const CRATES: [(&str, &[&str]); 18] = [
         "headwater",
         &[
             "actors", "agent", "cluster", "config", "host", "model", "mongo", "protocol", "query", "restore",
-            "service", "store",
+            "service", "store", "wire",
         ],
     ),
     ("tests", &["host", "model", "oplog", "query", "store", "xtask"]),
@@ -108,7 +109,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("sled", &["host"]),
     ("mongodb", &["agent", "mongo", "restore", "store", "tests"]),
     ("object_store", &["store"]),
-    ("ring", &["store", "tests"]),
+    ("ring", &["store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
     ("clap", &["headwater", "xtask"]),

@@ -5,6 +5,7 @@ pub mod changes;
 mod columns;
 pub mod diff;
 mod listing;
+pub mod open;
 pub mod query;
 pub mod rewind;
 pub mod versions;

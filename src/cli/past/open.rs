@@ -1,0 +1,219 @@
+//! `headwater open`: serves a point in time as a read-only MongoDB.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use clap::Args;
+use futures::{StreamExt, TryStreamExt};
+use headwater_config::quantity;
+use headwater_host::Host;
+use headwater_host::real::{TlsAcceptor, read_text};
+use headwater_model::{DeploymentName, readable};
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::DefinitionsRequest;
+use headwater_wire::{Account, Catalog, Chunks, Daemon, Settings};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use zeroize::Zeroizing;
+
+use super::{Limits, printable};
+use crate::cli::deployment_name::Named;
+use crate::cli::restore::instant;
+use crate::cli::{complete, snapshot_id};
+use crate::client::{Client, broken};
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Format, print};
+use crate::restore_point::position_here;
+use crate::signals::stop_requested;
+
+/// Near the ports of MongoDB, and none of them, so that no application connects by mistake.
+const DEFAULT_PORT: u16 = 27100;
+
+/// Serve a point in time as a read-only MongoDB.
+#[derive(Clone, Debug, Args)]
+#[command(before_help = "Examples:
+  headwater open shop --at 15:20
+  headwater open shop --at -1h --listen 0.0.0.0:27100 --password-file pw --tls-cert cert.pem --tls-key key.pem\n")]
+pub struct Open {
+    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    #[arg(value_name = "NAME", add = complete::deployments())]
+    source: Option<Named>,
+    /// Point in time, as for `headwater restore`
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(default_value = "latest")]
+    at: At,
+    /// Address; any but loopback needs a password and TLS [default: 127.0.0.1:27100, or a free port]
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// Require a login with the password in this file
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// User of that login
+    #[arg(long, value_name = "NAME", default_value = "headwater", requires = "password_file")]
+    user: String,
+    /// Require TLS, with this certificate chain in PEM
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// Private key of the certificate
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// End after this time without a query
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = quantity::milliseconds)]
+    idle_timeout: u64,
+    #[command(flatten)]
+    limits: Limits,
+}
+
+impl Open {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        self.check()?;
+        let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        let account = self
+            .password_file
+            .as_deref()
+            .map(|file| account(&self.user, file, &host))
+            .transpose()?;
+        let tls = self
+            .tls_cert
+            .as_deref()
+            .zip(self.tls_key.as_deref())
+            .map(|(cert, key)| TlsAcceptor::open(cert, key));
+        let tls = tls.transpose().map_err(|e| Failure::new(Exit::Usage, e.to_string()))?;
+        let (listener, address) = listen(self.listen).await?;
+
+        let source = Named::or_only(client, self.source.clone()).await?;
+        let opened = DefinitionsRequest {
+            at: snapshot_id::of_instant(client, &source.deployment, self.at.clone()).await?,
+            sizes: false,
+            options: self.limits.options(&source),
+        };
+        let name = source.deployment.to_string();
+        let daemon = Box::new(Api {
+            client: client.clone(),
+            deployment: source.deployment,
+        });
+        let catalog = Catalog::read(daemon.post("definitions", &opened).await?).await?;
+        self.announce(&name, address, &catalog, format)?;
+
+        let idle_timeout = Duration::from_millis(self.idle_timeout);
+        let settings = Settings {
+            name,
+            daemon,
+            opened,
+            catalog,
+            account,
+            tls,
+            idle_timeout,
+        };
+        tokio::select! {
+            () = headwater_wire::serve(host, listener, settings) => eprintln!("Closed after {} without a query.", self.silence()),
+            () = stop_requested() => {}
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Outcome {
+        let is_protected = self.password_file.is_some() && self.tls_cert.is_some();
+        match self.listen {
+            Some(address) if !address.ip().is_loopback() && !is_protected => {
+                let message = format!("other machines can reach {address}, so it needs a login and TLS");
+                Err(Failure::new(Exit::Usage, message).help("give --password-file, --tls-cert and --tls-key"))
+            }
+            _ if self.idle_timeout < 1000 => Err(Failure::new(Exit::Usage, "--idle-timeout must be a second or more")),
+            _ => Ok(()),
+        }
+    }
+
+    fn silence(&self) -> String {
+        readable::seconds(self.idle_timeout / 1000)
+    }
+
+    /// Prints one line to standard output, which a script can wait for.
+    fn announce(&self, name: &str, address: SocketAddr, catalog: &Catalog, format: Format) -> Outcome {
+        let user = self
+            .password_file
+            .as_ref()
+            .map(|_| format!("{}@", utf8_percent_encode(&self.user, NON_ALPHANUMERIC)));
+        let options = if self.tls_cert.is_some() { "?tls=true" } else { "" };
+        let uri = format!("mongodb://{}{address}/{options}", user.unwrap_or_default());
+        if format == Format::Json {
+            return print(&json!({ "uri": uri, "at": catalog.at, "remarks": catalog.remarks }).to_string());
+        }
+        for remark in &catalog.remarks {
+            eprintln!("warning: {}", printable(remark));
+        }
+        eprintln!("{name} at {} is open, read-only.", position_here(catalog.at));
+        eprintln!(
+            "It closes with Ctrl-C, or after {} without a query. Connect mongosh, Compass or mongodump to:",
+            self.silence()
+        );
+        print(&uri)
+    }
+}
+
+fn account(user: &str, file: &Path, host: &Host) -> Outcome<Account> {
+    let unusable = |reason: &str| {
+        Failure::new(
+            Exit::Usage,
+            format!("the password in {} cannot be used: {reason}", file.display()),
+        )
+    };
+    let password = Zeroizing::new(read_text(file).map_err(|e| unusable(&e.to_string()))?);
+    let mut salt = [0; _];
+    host.entropy.fill(&mut salt);
+    Account::new(user, password.trim_end_matches(['\r', '\n']), salt)
+        .ok_or_else(|| unusable("it must be one line of printable text"))
+}
+
+async fn listen(given: Option<SocketAddr>) -> Outcome<(TcpListener, SocketAddr)> {
+    let address = given.unwrap_or((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into());
+    let bound = match TcpListener::bind(address).await {
+        Err(e) if e.kind() == ErrorKind::AddrInUse && given.is_none() => TcpListener::bind((address.ip(), 0)).await,
+        bound => bound,
+    };
+    let bound = bound.and_then(|listener| listener.local_addr().map(|address| (listener, address)));
+    bound.map_err(|e| {
+        Failure::new(Exit::Failed, format!("cannot listen on {address}: {e}")).help("give another --listen")
+    })
+}
+
+/// The routes of one deployment, with the user's key.
+struct Api {
+    client: Client,
+    deployment: DeploymentName,
+}
+
+impl Api {
+    async fn post(&self, route: &str, request: &impl Serialize) -> Outcome<Chunks> {
+        let response = self
+            .client
+            .post_stream(&format!("/api/v1/deployments/{}/{route}", self.deployment), request)
+            .await?;
+        Ok(response.bytes_stream().map_err(|e| refusal(broken(&e))).boxed())
+    }
+}
+
+#[async_trait]
+impl Daemon for Api {
+    async fn ask(&self, route: &str, request: Value) -> Result<Chunks, Refusal> {
+        self.post(route, &request).await.map_err(refusal)
+    }
+}
+
+fn refusal(failure: Failure) -> Refusal {
+    let kind = match failure.exit {
+        Exit::Unreachable | Exit::Retry => RefusalKind::Unavailable,
+        Exit::Auth => RefusalKind::Forbidden,
+        Exit::Usage => RefusalKind::Invalid,
+        _ => RefusalKind::Internal,
+    };
+    Refusal::new(kind, failure.message)
+}

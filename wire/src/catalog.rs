@@ -1,0 +1,227 @@
+//! The collections and views of an instant, and how a server describes them.
+
+use std::collections::BTreeMap;
+
+use bson::{RawDocument, RawDocumentBuf, cstr, rawdoc};
+use bytes::Bytes;
+use headwater_model::Namespace;
+use headwater_oplog::raw;
+use headwater_protocol::admin::Position;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::PastLine;
+
+use crate::answer::{Answer, Chunks, split};
+use crate::error::{Code, Result};
+
+/// The definitions of an instant.
+pub struct Catalog {
+    /// The instant.
+    pub at: Position,
+    /// The version of MongoDB that the source had.
+    pub version: String,
+    /// What the user should know about the instant.
+    pub remarks: Vec<String>,
+    pub(crate) entries: BTreeMap<Namespace, Entry>,
+}
+
+/// A collection, a view or a time series.
+pub(crate) struct Entry {
+    pub kind: Kind,
+    pub options: RawDocumentBuf,
+    pub indexes: Vec<RawDocumentBuf>,
+    /// Estimates, if the catalog was read with sizes.
+    pub count: i64,
+    pub size: i64,
+}
+
+pub(crate) enum Kind {
+    Collection(bson::Binary),
+    View,
+    /// With the name of the collection of its buckets.
+    Series(Namespace),
+}
+
+impl Catalog {
+    /// Reads the answer to a request for definitions.
+    pub async fn read(chunks: Chunks) -> std::result::Result<Catalog, Refusal> {
+        let mut answer = Answer::new(chunks);
+        let mut catalog = Catalog {
+            at: Position { t: 0, i: 0 },
+            version: String::new(),
+            remarks: Vec::new(),
+            entries: BTreeMap::new(),
+        };
+        while let Some(line) = answer.next().await? {
+            match line {
+                PastLine::At(at) => catalog.at = at,
+                PastLine::ServerVersion(version) => catalog.version = version,
+                PastLine::Remark(remark) => catalog.remarks.push(remark),
+                PastLine::Batch(batch) => catalog
+                    .add(batch.documents)
+                    .map_err(|error| Refusal::internal(error.message))?,
+                _ => {}
+            }
+        }
+        Ok(catalog)
+    }
+
+    /// Definitions come in the order of names, so buckets come before the views of their database.
+    fn add(&mut self, definitions: Bytes) -> Result<()> {
+        for definition in split(definitions)? {
+            let definition = RawDocument::from_bytes(&definition)?;
+            if let Some(name) = definition.get_str("_id").ok().and_then(Namespace::parse) {
+                let view = self.view(&name, definition)?;
+                self.entries.entry(name).or_insert(view);
+            } else if let Some(name) = definition.get_str("ns").ok().and_then(Namespace::parse) {
+                let indexes = definition.get_array("indexes")?.into_iter();
+                let collection = Entry {
+                    kind: Kind::Collection(definition.get_binary("uuid")?.to_binary()),
+                    options: definition.get_document("options")?.to_owned(),
+                    indexes: indexes
+                        .filter_map(|index| Some(index.ok()?.as_document()?.to_owned()))
+                        .collect(),
+                    count: definition.get_i64("count")?,
+                    size: definition.get_i64("size")?,
+                };
+                self.entries.insert(name, collection);
+            }
+        }
+        Ok(())
+    }
+
+    fn view(&self, name: &Namespace, definition: &RawDocument) -> Result<Entry> {
+        let buckets = Namespace::new(&name.db, format!("system.buckets.{}", name.coll));
+        let (kind, options, indexes) = match self.entries.get(&buckets) {
+            Some(of_buckets) => {
+                let options = without(&of_buckets.options, &["validator", "clusteredIndex"])?;
+                let series = options.get_document("timeseries").ok();
+                let indexes = of_buckets
+                    .indexes
+                    .iter()
+                    .filter_map(|index| series_index(index, series?))
+                    .collect();
+                (Kind::Series(buckets), options, indexes)
+            }
+            None => (Kind::View, without(definition, &["_id"])?, Vec::new()),
+        };
+        Ok(Entry {
+            kind,
+            options,
+            indexes,
+            count: 0,
+            size: 0,
+        })
+    }
+
+    /// The entries of one database, by their names in it.
+    pub(crate) fn database<'a>(&'a self, db: &'a str) -> impl Iterator<Item = (&'a Namespace, &'a Entry)> {
+        self.entries
+            .range(Namespace::new(db, "")..)
+            .take_while(move |(name, _)| name.db == db)
+    }
+
+    /// An entry that has indexes and a size.
+    pub(crate) fn stored(&self, name: &Namespace) -> Result<&Entry> {
+        match self.entries.get(name) {
+            None => Err(Code::NamespaceNotFound.because(format!("ns does not exist: {name}"))),
+            Some(Entry { kind: Kind::View, .. }) => {
+                Err(Code::CommandNotSupportedOnView.because(format!("Namespace {name} is a view, not a collection")))
+            }
+            Some(entry) => Ok(entry),
+        }
+    }
+
+    /// The default collation of a collection or view; empty for the simple one.
+    pub(crate) fn collation(&self, name: &Namespace) -> RawDocumentBuf {
+        let collation = self
+            .entries
+            .get(name)
+            .and_then(|entry| entry.options.get_document("collation").ok());
+        collation.map(RawDocument::to_owned).unwrap_or_default()
+    }
+
+    /// What `collStats` says. A backup has only the definitions of indexes, so they take no space.
+    pub(crate) fn statistics(&self, name: &Namespace, scale: i64) -> Result<RawDocumentBuf> {
+        let entry = self.stored(name)?;
+        if let Kind::Series(buckets) = &entry.kind {
+            return without(&self.statistics(buckets, scale)?, &["count", "avgObjSize"]);
+        }
+        let names = entry.indexes.iter().filter_map(|index| index.get_str("name").ok());
+        let sizes: bson::Document = names.map(|name| (name.to_owned(), 0.into())).collect();
+        Ok(rawdoc! {
+            "ns": name.to_string(),
+            "size": narrowest(entry.size / scale),
+            "count": narrowest(entry.count),
+            "avgObjSize": narrowest(entry.size / entry.count.max(1)),
+            "storageSize": narrowest(entry.size / scale),
+            "freeStorageSize": 0,
+            "capped": entry.is_capped(),
+            "nindexes": entry.indexes.len() as i32,
+            "totalIndexSize": 0,
+            "indexSizes": RawDocumentBuf::try_from(sizes)?,
+            "totalSize": narrowest(entry.size / scale),
+            "scaleFactor": narrowest(scale),
+        })
+    }
+}
+
+impl Entry {
+    pub fn is_capped(&self) -> bool {
+        matches!(raw::find(self.options.as_bytes(), "capped"), Ok(Some(capped)) if capped.is_true())
+    }
+
+    /// What `listCollections` says.
+    pub fn listed(&self, name: &str) -> RawDocumentBuf {
+        // As at the source, since clients may take a read-only collection for a view.
+        let mut info = rawdoc! { "readOnly": matches!(self.kind, Kind::View) };
+        let kind = match &self.kind {
+            Kind::Collection(uuid) => {
+                info.append(cstr!("uuid"), uuid.clone());
+                "collection"
+            }
+            Kind::View => "view",
+            Kind::Series(_) => "timeseries",
+        };
+        let mut listed = rawdoc! { "name": name, "type": kind, "options": self.options.clone(), "info": info };
+        let is_of_id = |index: &&RawDocumentBuf| {
+            index.get_str("name").is_ok_and(|name| name == "_id_") && index.get_bool("clustered").is_err()
+        };
+        if let Some(index) = self.indexes.iter().find(is_of_id) {
+            listed.append(cstr!("idIndex"), index.clone());
+        }
+        listed
+    }
+}
+
+/// A 32-bit integer if the number fits, as servers send counts.
+pub(crate) fn narrowest(number: i64) -> bson::RawBson {
+    i32::try_from(number).map_or(number.into(), Into::into)
+}
+
+fn without(document: &RawDocument, names: &[&str]) -> Result<RawDocumentBuf> {
+    let is_kept = |field: &raw::Element<'_>| !names.iter().any(|name| name.as_bytes() == field.name);
+    Ok(RawDocumentBuf::from_bytes(raw::filtered(
+        document.as_bytes(),
+        is_kept,
+    )?)?)
+}
+
+/// An index of buckets in the terms of the measurements; `None` if it has no such form.
+fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocumentBuf> {
+    if let Ok(original) = index.get_document("originalSpec") {
+        return Some(original.to_owned());
+    }
+    let (mut index, mut key) = (bson::Document::try_from(index).ok()?, bson::Document::new());
+    for (path, direction) in index.get_document("key").ok()? {
+        let measured = ["control.min.", "control.max."]
+            .iter()
+            .find_map(|prefix| path.strip_prefix(prefix));
+        let path = match measured {
+            Some(path) => path.to_owned(),
+            None => series.get_str("metaField").ok()?.to_owned() + path.strip_prefix("meta")?,
+        };
+        key.insert(path, direction.clone());
+    }
+    index.insert("key", key);
+    index.try_into().ok()
+}

@@ -1,0 +1,149 @@
+//! Reads the fields of a command.
+
+use std::time::Duration;
+
+use bson::{RawDocument, RawDocumentBuf};
+use futures::StreamExt;
+use headwater_model::Namespace;
+use headwater_oplog::raw::{self, Element, kind};
+use headwater_query::{Collation, Context};
+
+use crate::cursors::Cursor;
+use crate::error::{Code, Error, Result};
+use crate::remote::Documents;
+use crate::run::Run;
+use crate::server::Server;
+
+/// Documents in the first reply unless the client says otherwise, as in MongoDB.
+const FIRST_BATCH: u64 = 101;
+
+#[derive(Clone, Copy)]
+pub struct Command<'a> {
+    pub server: &'a Server,
+    pub database: &'a str,
+    pub name: &'a str,
+    pub fields: &'a RawDocument,
+}
+
+impl<'a> Command<'a> {
+    pub fn new(server: &'a Server, database: &'a str, fields: &'a RawDocument) -> Result<Self> {
+        let first = raw::elements(fields.as_bytes()).next().transpose()?;
+        let name = first
+            .and_then(|first| str::from_utf8(first.name).ok())
+            .unwrap_or_default();
+        Ok(Command {
+            server,
+            database,
+            name,
+            fields,
+        })
+    }
+
+    /// A field, unless it is absent or null.
+    pub fn get(&self, name: &str) -> Option<Element<'a>> {
+        raw::find(self.fields.as_bytes(), name)
+            .ok()?
+            .filter(|field| field.kind != kind::NULL)
+    }
+
+    fn needs(&self, name: &str, what: &str) -> Error {
+        Code::TypeMismatch.because(format!("the field '{name}' of {} must be {what}", self.name))
+    }
+
+    pub fn flag(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|flag| flag.is_true())
+    }
+
+    pub fn text(&self, name: &str) -> Result<&'a str> {
+        self.get(name)
+            .and_then(|field| field.str())
+            .ok_or_else(|| self.needs(name, "a string"))
+    }
+
+    pub fn array(&self, name: &str) -> Result<&'a [u8]> {
+        self.get(name)
+            .and_then(|field| field.array())
+            .ok_or_else(|| self.needs(name, "an array"))
+    }
+
+    /// A document; an empty one if the field is absent.
+    pub fn document(&self, name: &str) -> Result<&'a RawDocument> {
+        let bytes = self
+            .get(name)
+            .map_or(Some(&raw::EMPTY_DOCUMENT[..]), |field| field.document());
+        Ok(RawDocument::from_bytes(
+            bytes.ok_or_else(|| self.needs(name, "a document"))?,
+        )?)
+    }
+
+    /// The options in one field.
+    pub fn nested(&self, name: &str) -> Result<Command<'a>> {
+        Ok(Command {
+            fields: self.document(name)?,
+            ..*self
+        })
+    }
+
+    pub fn number(&self, name: &str) -> Result<Option<u64>> {
+        let number = self.get(name).map(|field| u64::try_from(field.number()?).ok());
+        number
+            .map(|number| number.ok_or_else(|| self.needs(name, "a number that is not negative")))
+            .transpose()
+    }
+
+    /// A number for which 0 means the same as none.
+    pub fn positive(&self, name: &str) -> Result<Option<u64>> {
+        Ok(self.number(name)?.filter(|number| *number > 0))
+    }
+
+    pub fn scale(&self) -> Result<i64> {
+        Ok(self.positive("scale")?.unwrap_or(1) as i64)
+    }
+
+    pub fn time_limit(&self) -> Result<Duration> {
+        Ok(self.positive("maxTimeMS")?.map_or(Duration::MAX, Duration::from_millis))
+    }
+
+    /// The collection that the first field names.
+    pub fn namespace(&self) -> Result<Namespace> {
+        Ok(Namespace::new(self.database, self.text(self.name)?))
+    }
+
+    /// The surroundings for the pipeline of this command.
+    pub fn run(&self, collation: RawDocumentBuf) -> Result<Run> {
+        let remote = self.server.remote.clone();
+        let (now, seed) = (remote.host.clock.now_ms(), remote.host.entropy.number());
+        let context = Context::of_command(&Collation::parse(&collation)?, now, seed, self.document("let")?)?;
+        Ok(Run {
+            remote,
+            database: self.database.to_owned(),
+            context,
+            collation,
+            depth: 0,
+        })
+    }
+
+    /// Answers with a new cursor and its first batch.
+    pub async fn open_cursor(&self, collection: &str, documents: Documents) -> Result<RawDocumentBuf> {
+        let Server { remote, cursors, .. } = self.server;
+        let cursor = Cursor {
+            // The id 0 says that no batch follows.
+            id: if self.flag("singleBatch") {
+                0
+            } else {
+                (remote.host.entropy.number() >> 1).max(1) as i64
+            },
+            namespace: format!("{}.{collection}", self.database),
+            documents: documents.peekable(),
+            session: self.fields.get_document("lsid").ok().map(RawDocument::to_owned),
+            time_left: self.time_limit()?,
+            expires: !self.flag("noCursorTimeout"),
+        };
+        let count = self
+            .number("batchSize")?
+            .or(self.nested("cursor")?.number("batchSize")?);
+        cursors
+            .reply(cursor, "firstBatch", count.unwrap_or(FIRST_BATCH), &remote.memory)
+            .await
+    }
+}

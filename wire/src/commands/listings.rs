@@ -1,0 +1,126 @@
+//! The commands that describe databases and collections.
+
+use std::collections::BTreeMap;
+
+use bson::{Document, RawArrayBuf, RawDocumentBuf, rawdoc};
+use futures::TryStreamExt;
+use headwater_model::limits;
+use headwater_oplog::raw;
+use headwater_query::pipeline::Stage;
+use headwater_query::{Collation, Filter};
+use md5::{Digest, Md5};
+
+use super::Command;
+use crate::catalog::{Kind, narrowest};
+use crate::error::Result;
+use crate::run::listed;
+
+fn filter(command: &Command<'_>) -> Result<Filter> {
+    Ok(Filter::parse(command.document("filter")?, &Collation::simple())?)
+}
+
+pub async fn databases(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    let (remote, filter, only_names) = (&command.server.remote, filter(command)?, command.flag("nameOnly"));
+    let catalog = if only_names {
+        &remote.catalog
+    } else {
+        remote.sizes().await?
+    };
+    let mut sizes = BTreeMap::<&str, i64>::new();
+    for (name, entry) in &catalog.entries {
+        *sizes.entry(&name.db).or_default() += entry.size;
+    }
+    let (mut databases, mut total) = (RawArrayBuf::new(), 0);
+    for (name, size) in sizes {
+        let database = match only_names {
+            true => rawdoc! { "name": name },
+            false => rawdoc! { "name": name, "sizeOnDisk": size, "empty": false },
+        };
+        if filter.matches(database.as_bytes())? {
+            databases.push(database);
+            total += size;
+        }
+    }
+    Ok(match only_names {
+        true => rawdoc! { "databases": databases },
+        false => rawdoc! { "databases": databases, "totalSize": total, "totalSizeMb": total / limits::MIB as i64 },
+    })
+}
+
+pub async fn collections(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    let (filter, mut found) = (filter(command)?, Vec::new());
+    for (name, entry) in command.server.remote.catalog.database(command.database) {
+        let whole = entry.listed(&name.coll);
+        if filter.matches(whole.as_bytes())? {
+            found.push(match command.flag("nameOnly") {
+                true => rawdoc! { "name": name.coll.as_str(), "type": whole.get_str("type")? },
+                false => whole,
+            });
+        }
+    }
+    command.open_cursor("$cmd.listCollections", listed(found)).await
+}
+
+pub async fn indexes(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    let name = command.namespace()?;
+    let indexes = command.server.remote.catalog.stored(&name)?.indexes.clone();
+    command.open_cursor(&name.coll, listed(indexes)).await
+}
+
+pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    let (mut collections, mut views, mut objects, mut bytes, mut indexes) = (0, 0, 0, 0, 0);
+    for (_, entry) in command.server.remote.sizes().await?.database(command.database) {
+        if let Kind::Collection(_) = entry.kind {
+            collections += 1;
+            objects += entry.count;
+            bytes += entry.size;
+            indexes += entry.indexes.len() as i32;
+        } else {
+            views += 1;
+        }
+    }
+    let size = bytes as f64 / command.scale()? as f64;
+    Ok(rawdoc! {
+        "db": command.database,
+        "collections": collections,
+        "views": views,
+        "objects": narrowest(objects),
+        "avgObjSize": bytes as f64 / objects.max(1) as f64,
+        "dataSize": size,
+        "storageSize": size,
+        "indexes": indexes,
+        "indexSize": 0.0,
+        "totalSize": size,
+        "scaleFactor": narrowest(command.scale()?),
+    })
+}
+
+/// `dbHash`: the MD5 of each collection's documents in the order of its `_id` index, and the MD5 of those.
+pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    let catalog = &command.server.remote.catalog;
+    let chosen = command
+        .get("collections")
+        .map(|_| command.array("collections"))
+        .transpose()?;
+    let chosen: Vec<_> = chosen
+        .into_iter()
+        .flat_map(raw::elements)
+        .filter_map(|name| name.ok()?.str())
+        .collect();
+    let (mut hashes, mut whole) = (Document::new(), Md5::new());
+    for (name, entry) in catalog.database(command.database) {
+        if !matches!(entry.kind, Kind::Collection(_)) || !(chosen.is_empty() || chosen.contains(&name.coll.as_str())) {
+            continue;
+        }
+        let run = command.run(catalog.collation(name))?;
+        let mut documents = run.read(&name.coll, vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?])?;
+        let mut hash = Md5::new();
+        while let Some(document) = documents.try_next().await? {
+            hash.update(&document);
+        }
+        let hash = hex::encode(hash.finalize());
+        whole.update(&hash);
+        hashes.insert(&name.coll, hash);
+    }
+    Ok(rawdoc! { "collections": RawDocumentBuf::try_from(hashes)?, "md5": hex::encode(whole.finalize()) })
+}

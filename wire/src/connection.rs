@@ -1,0 +1,70 @@
+//! Reads the requests of one client, and writes the replies.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use headwater_model::limits;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::commands::{self, Peer};
+use crate::error::Error;
+use crate::message::{HEADER_BYTES, Header};
+use crate::server::Server;
+
+/// The time for a handshake or one message, and the longest silence before a login: six heartbeats of a driver.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+pub async fn serve(server: &Server, stream: TcpStream, address: SocketAddr) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let peer = Peer::new(server, address);
+    match &server.tls {
+        Some(tls) => converse(server, timeout(DEADLINE, tls.accept(stream)).await??, peer).await,
+        None => converse(server, stream, peer).await,
+    }
+}
+
+async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, mut peer: Peer) -> io::Result<()> {
+    let (mut stream, memory) = (BufReader::new(stream), &server.remote.memory);
+    loop {
+        let (silence, most) = match peer.may_read {
+            true => (Duration::MAX, limits::OPEN_MESSAGE_MAX_BYTES),
+            false => (DEADLINE, limits::OPEN_HANDSHAKE_MAX_BYTES),
+        };
+        let mut header = Header([0; HEADER_BYTES]);
+        timeout(silence, stream.read_exact(&mut header.0)).await??;
+        // A small message is not counted, so that cursors can be closed while the memory is full.
+        let counted = |bytes| {
+            (bytes > limits::OPEN_HANDSHAKE_MAX_BYTES)
+                .then(|| memory.reserve(bytes))
+                .transpose()
+        };
+        let (mut body, _request_memory) = match header.body_bytes(most).and_then(|bytes| Ok((bytes, counted(bytes)?))) {
+            Ok((bytes, reservation)) => (vec![0; bytes], reservation),
+            Err(error) => return send(&mut stream, header.reply(&error.reply())).await,
+        };
+        timeout(DEADLINE, stream.read_exact(&mut body)).await??;
+        let request = match header.request(&body) {
+            Ok(request) => request,
+            Err(error) => return send(&mut stream, header.reply(&error.reply())).await,
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = commands::answer(server, &mut peer, &request) => reply,
+            true = async { !stream.fill_buf().await.is_ok_and(|unread| !unread.is_empty()) } => return Ok(()),
+        };
+        if request.wants_reply {
+            let message = header.reply(&reply.unwrap_or_else(Error::reply));
+            // A cursor has moved on already, so its reply is sent even if the memory is full.
+            let _reply_memory = memory.reserve(message.len());
+            send(&mut stream, message).await?;
+        }
+    }
+}
+
+async fn send(stream: &mut (impl AsyncWrite + Unpin), message: Vec<u8>) -> io::Result<()> {
+    timeout(DEADLINE, stream.write_all(&message)).await??;
+    timeout(DEADLINE, stream.flush()).await?
+}

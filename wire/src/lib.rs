@@ -1,0 +1,30 @@
+//! A read-only server of MongoDB's wire protocol, on one instant of a backup. `docs/OPEN.md` is its manual.
+//!
+//! It is a client of the HTTP API like any other, so rights, the audit log and the limits of daemons apply. A daemon only
+//! filters and counts; all other stages and the cursors are here.
+//!
+//! * `server` and `connection` accept clients; `message` is the codec and `login` is SCRAM (both pure).
+//! * `commands` answers; `cursors` holds what is not sent yet.
+//! * `plan` splits a pipeline between daemon and server (pure), and `run` streams documents through it.
+//! * `remote` asks the daemon, `answer` reads its stream, and `catalog` holds the definitions.
+//! * `memory` limits what all of them hold.
+
+mod answer;
+mod catalog;
+mod commands;
+mod connection;
+mod cursors;
+mod error;
+mod login;
+mod memory;
+mod message;
+mod plan;
+mod remote;
+mod run;
+mod server;
+
+pub use answer::Chunks;
+pub use catalog::Catalog;
+pub use login::Account;
+pub use remote::Daemon;
+pub use server::{Settings, serve};

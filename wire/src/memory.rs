@@ -1,0 +1,77 @@
+//! Limits the memory for messages and documents: of each holder, and of all together.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use headwater_model::{limits, readable};
+
+use crate::error::{Code, Result};
+
+/// The bytes in use.
+#[derive(Clone, Default)]
+pub struct Memory(Arc<AtomicUsize>);
+
+/// Bytes that count as used until this is dropped.
+pub struct Reservation {
+    memory: Memory,
+    bytes: usize,
+}
+
+impl Memory {
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation> {
+        let mut reservation = Reservation {
+            memory: self.clone(),
+            bytes: 0,
+        };
+        reservation.grow(bytes).map(|()| reservation)
+    }
+
+    /// The same bytes, counted as long as any part of them is in use.
+    pub fn hold(&self, bytes: Bytes) -> Result<Bytes> {
+        Ok(Bytes::from_owner(Held {
+            _reservation: self.reserve(bytes.len())?,
+            bytes,
+        }))
+    }
+}
+
+impl Reservation {
+    pub fn grow_to(&mut self, bytes: usize) -> Result<()> {
+        self.grow(bytes.saturating_sub(self.bytes))
+    }
+
+    pub fn grow(&mut self, more: usize) -> Result<()> {
+        self.bytes += more;
+        let (holder, most, cure) = match self.memory.0.fetch_add(more, Ordering::Relaxed) + more {
+            _ if self.bytes > limits::PAST_MEMORY_MAX_BYTES => (
+                "a stage needs",
+                limits::PAST_MEMORY_MAX_BYTES,
+                "add a limit, or filter and project before it",
+            ),
+            all if all > limits::OPEN_MEMORY_MAX_BYTES => {
+                ("all queries need", limits::OPEN_MEMORY_MAX_BYTES, "close other cursors")
+            }
+            _ => return Ok(()),
+        };
+        let most = readable::bytes(most as u64);
+        Err(Code::ExceededMemoryLimit.because(format!("{holder} more than {most} of memory: {cure}")))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.memory.0.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+struct Held {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

@@ -1,0 +1,158 @@
+//! The messages of the wire protocol: OP_MSG, and OP_QUERY with OP_REPLY, in which many drivers still say hello. Pure.
+
+use std::ffi::CStr;
+
+use bson::RawDocument;
+use crc::{CRC_32_ISCSI, Crc};
+use headwater_oplog::{raw, validate};
+
+use crate::error::{Code, Error, Result};
+
+pub const HEADER_BYTES: usize = 16;
+const OP_REPLY: u32 = 1;
+const OP_QUERY: u32 = 2004;
+const OP_MSG: u32 = 2013;
+const CHECKSUM_PRESENT: u32 = 1;
+const MORE_TO_COME: u32 = 2;
+/// The flags that a receiver must understand.
+const REQUIRED_FLAGS: u32 = 0xFFFF;
+static CRC_32C: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
+
+/// The begin of every message.
+pub struct Header(pub [u8; HEADER_BYTES]);
+
+pub struct Request<'a> {
+    pub database: &'a str,
+    /// Valid BSON.
+    pub command: &'a RawDocument,
+    pub wants_reply: bool,
+}
+
+fn malformed(problem: &str) -> Error {
+    Code::ProtocolError.because(format!("the message {problem}"))
+}
+
+fn number(bytes: &[u8]) -> Result<u32> {
+    Ok(u32::from_le_bytes(
+        *bytes.first_chunk().ok_or_else(|| malformed("is truncated"))?,
+    ))
+}
+
+fn after(bytes: &[u8], skipped: usize) -> Result<&[u8]> {
+    bytes.get(skipped..).ok_or_else(|| malformed("is truncated"))
+}
+
+fn document(bytes: &[u8]) -> Result<&RawDocument> {
+    let (document, _) = raw::split_document(bytes)?;
+    validate::document(document)?;
+    Ok(RawDocument::from_bytes(document)?)
+}
+
+impl Header {
+    fn field(&self, index: usize) -> u32 {
+        u32::from_le_bytes(self.0.as_chunks().0[index])
+    }
+
+    /// The number of bytes after the header, if the message has at most `most`.
+    pub fn body_bytes(&self, most: usize) -> Result<usize> {
+        match (self.field(0) as usize, self.field(3)) {
+            (length, OP_QUERY | OP_MSG) if (HEADER_BYTES..=most).contains(&length) => Ok(length - HEADER_BYTES),
+            (_, OP_QUERY | OP_MSG) => Err(malformed(&format!("must have {HEADER_BYTES} to {most} bytes"))),
+            _ => Err(malformed("is neither OP_MSG nor OP_QUERY")),
+        }
+    }
+
+    pub fn request<'a>(&self, body: &'a [u8]) -> Result<Request<'a>> {
+        let (flags, mut sections) = (number(body)?, after(body, 4)?);
+        if self.field(3) == OP_QUERY {
+            return legacy(sections);
+        }
+        if flags & REQUIRED_FLAGS & !(CHECKSUM_PRESENT | MORE_TO_COME) != 0 {
+            return Err(malformed("has an unknown flag"));
+        }
+        if flags & CHECKSUM_PRESENT != 0 {
+            let (covered, checksum) = body.split_at(body.len() - 4);
+            let mut digest = CRC_32C.digest();
+            digest.update(&self.0);
+            digest.update(covered);
+            if digest.finalize() != number(checksum)? {
+                return Err(malformed("has a wrong checksum"));
+            }
+            sections = after(covered, 4)?;
+        }
+        let mut command = None;
+        while let Some((kind, section)) = sections.split_first() {
+            match kind {
+                0 if command.is_none() => command = Some(document(section)?),
+                // Only writes have sequences of documents.
+                1 => {}
+                _ => return Err(malformed("has an unexpected section")),
+            }
+            sections = after(section, number(section)? as usize)?;
+        }
+        let command = command.ok_or_else(|| malformed("has no command"))?;
+        Ok(Request {
+            database: command.get_str("$db").map_err(|_| malformed("has no $db"))?,
+            command,
+            wants_reply: flags & MORE_TO_COME == 0,
+        })
+    }
+
+    /// The message that answers this one.
+    pub fn reply(&self, document: &RawDocument) -> Vec<u8> {
+        let (code, prefix): (_, &[u8]) = match self.field(3) {
+            // No flags, cursor or offset, and one document.
+            OP_QUERY => (OP_REPLY, &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]),
+            // No flags, and a section of kind 0.
+            _ => (OP_MSG, &[0; 5]),
+        };
+        let length = HEADER_BYTES + prefix.len() + document.as_bytes().len();
+        let header = [length as u32, self.field(1), self.field(1), code].map(u32::to_le_bytes);
+        [header.as_flattened(), prefix, document.as_bytes()].concat()
+    }
+}
+
+fn legacy(body: &[u8]) -> Result<Request<'_>> {
+    let name = CStr::from_bytes_until_nul(body)
+        .ok()
+        .and_then(|name| name.to_str().ok())
+        .unwrap_or_default();
+    let database = name
+        .strip_suffix(".$cmd")
+        .ok_or_else(|| malformed("is an OP_QUERY for no command"))?;
+    // A zero byte and the numbers to skip and to return follow the name.
+    let command = document(after(body, name.len() + 9)?)?;
+    Ok(Request {
+        database,
+        command: command.get_document("$query").unwrap_or(command),
+        wants_reply: true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_or_truncated_message_is_refused() {
+        let command = bson::rawdoc! { "ping": 1, "$db": "shop" };
+        let mut message = Header([0; HEADER_BYTES]).reply(&command);
+        let header = Header(*message.first_chunk().unwrap());
+        for end in HEADER_BYTES..message.len() {
+            assert!(header.request(&message[HEADER_BYTES..end]).is_err(), "{end}");
+        }
+        message[HEADER_BYTES] = (CHECKSUM_PRESENT | MORE_TO_COME) as u8;
+        message.extend(CRC_32C.checksum(&message).to_le_bytes());
+        let body = &message[HEADER_BYTES..];
+        let request = header.request(body).unwrap();
+        assert_eq!(
+            (request.database, request.command, request.wants_reply),
+            ("shop", &*command, false)
+        );
+        for place in 0..body.len() {
+            let mut damaged = body.to_vec();
+            damaged[place] ^= 4;
+            assert!(header.request(&damaged).is_err(), "{place}");
+        }
+    }
+}

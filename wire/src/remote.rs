@@ -1,0 +1,215 @@
+//! Reads the instant from a daemon.
+//!
+//! A daemon answers few requests at once, while clients leave cursors open for minutes. So a scan whose reader pauses ends
+//! its request, and continues with a new one after the last batch. It does the same when its daemon is lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use headwater_host::Host;
+use headwater_model::{Namespace, limits};
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{DefinitionsRequest, PastLine, ReadOptions, ScanRequest};
+use serde::Serialize;
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::answer::{Answer, Chunks, split};
+use crate::catalog::Catalog;
+use crate::error::{Code, Result};
+use crate::memory::Memory;
+
+/// Batches that wait for the reader, so that daemon and client work at the same time.
+const BATCHES_AHEAD: usize = 2;
+/// A request waits for its reader twice as long as its first batch took, since a new one may cost as much. It waits at
+/// least for a client to decode a reply, and at most half the time after which a silent connection counts as broken.
+const PAUSE: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(60)];
+/// The first pause after a daemon was busy or away. It grows by this much each time…
+const RETRY_STEP: Duration = Duration::from_millis(100);
+/// …so that these retries take a minute, which is enough for a restart.
+const RETRIES: u32 = 35;
+
+/// The daemons that have the backup.
+#[async_trait]
+pub trait Daemon: Send + Sync {
+    /// Posts a request to a route of the deployment. A lost connection is [`RefusalKind::Unavailable`].
+    async fn ask(&self, route: &str, request: serde_json::Value) -> std::result::Result<Chunks, Refusal>;
+}
+
+pub type Documents = BoxStream<'static, Result<Bytes>>;
+
+/// One instant of a backup.
+pub struct Remote {
+    pub host: Host,
+    pub catalog: Catalog,
+    pub memory: Memory,
+    daemon: Box<dyn Daemon>,
+    at: At,
+    options: ReadOptions,
+    with_sizes: OnceCell<Catalog>,
+    places: Semaphore,
+}
+
+/// How a request of a scan ended.
+enum Turn {
+    Complete,
+    /// The reader has yet to take this batch.
+    Paused(Result<Vec<Bytes>>),
+}
+
+impl Remote {
+    pub fn new(host: Host, daemon: Box<dyn Daemon>, opened: DefinitionsRequest, catalog: Catalog) -> Remote {
+        Remote {
+            at: match opened.at {
+                At::Snapshot(_) => opened.at,
+                _ => At::Position(catalog.at),
+            },
+            host,
+            catalog,
+            memory: Memory::default(),
+            daemon,
+            options: opened.options,
+            with_sizes: OnceCell::new(),
+            // One place of the daemon stays free for other users.
+            places: Semaphore::new(limits::PAST_READS_MAX - 1),
+        }
+    }
+
+    /// The catalog with sizes, which are read when a client first asks for them.
+    pub async fn sizes(&self) -> Result<&Catalog> {
+        let request = DefinitionsRequest {
+            at: self.at.clone(),
+            sizes: true,
+            options: self.options.clone(),
+        };
+        let read = || async {
+            let (_place, chunks) = self.ask("definitions", &request).await?;
+            Catalog::read(chunks).await
+        };
+        self.with_sizes.get_or_try_init(|| retried(read)).await
+    }
+
+    pub fn request(&self, name: &Namespace, selection: &[u8], limit: Option<u64>) -> ScanRequest {
+        ScanRequest {
+            namespace: name.to_string(),
+            at: self.at.clone(),
+            selection: BASE64_STANDARD.encode(selection),
+            resume_after: None,
+            limit,
+            count: false,
+            options: self.options.clone(),
+        }
+    }
+
+    pub async fn count(&self, mut request: ScanRequest) -> Result<u64> {
+        request.count = true;
+        retried(|| async {
+            let (_place, chunks) = self.ask("scan", &request).await?;
+            let (mut answer, mut count) = (Answer::new(chunks), None);
+            while let Some(line) = answer.next().await? {
+                if let PastLine::Count(counted) = line {
+                    count = Some(counted);
+                }
+            }
+            count.ok_or_else(|| Refusal::internal("the daemon's answer has no count"))
+        })
+        .await
+    }
+
+    /// Starts a scan, which runs ahead of its reader and ends when that is dropped.
+    pub fn scan(self: Arc<Self>, request: ScanRequest) -> Documents {
+        let (sender, mut receiver) = mpsc::channel(BATCHES_AHEAD);
+        let task = self.host.clone().spawn(async move {
+            tokio::select! {
+                () = sender.closed() => Ok(()),
+                outcome = self.feed(request, &sender) => outcome,
+            }
+        });
+        // The end of the channel is not the end of the collection unless the task says so.
+        let end = async {
+            task.await
+                .map_err(|ended| Code::OperationFailed.because(ended))?
+                .map(|()| Vec::new())
+        };
+        let batches = stream::poll_fn(move |cx| receiver.poll_recv(cx)).chain(stream::once(end));
+        batches
+            .map_ok(|batch| stream::iter(batch).map(Ok))
+            .try_flatten()
+            .boxed()
+    }
+
+    async fn feed(&self, mut request: ScanRequest, reader: &mpsc::Sender<Result<Vec<Bytes>>>) -> Result<()> {
+        let mut failures = 0;
+        loop {
+            let before = request.resume_after.clone();
+            let turn = self.turn(&mut request, reader).await;
+            if request.resume_after != before {
+                failures = 0;
+            }
+            match turn {
+                Ok(Turn::Complete) => return Ok(()),
+                Ok(Turn::Paused(batch)) => _ = reader.send(batch).await,
+                Err(refusal) => back_off(refusal, &mut failures).await?,
+            }
+        }
+    }
+
+    /// Sends one request, and moves its begin past each batch.
+    async fn turn(
+        &self,
+        request: &mut ScanRequest,
+        reader: &mpsc::Sender<Result<Vec<Bytes>>>,
+    ) -> std::result::Result<Turn, Refusal> {
+        let (_place, chunks) = self.ask("scan", request).await?;
+        let (mut answer, began, mut pause) = (Answer::new(chunks), Instant::now(), None);
+        while let Some(line) = answer.next().await? {
+            let PastLine::Batch(batch) = line else { continue };
+            let documents = self.memory.hold(batch.documents).and_then(split);
+            let count = documents.as_ref().map_or(0, Vec::len) as u64;
+            request.resume_after = batch.resume_token;
+            request.limit = request.limit.map(|limit| limit.saturating_sub(count));
+            let pause = pause.get_or_insert_with(|| (began.elapsed() * 2).clamp(PAUSE[0], PAUSE[1]));
+            match timeout(*pause, reader.reserve()).await {
+                Ok(Ok(permit)) => permit.send(documents),
+                _ => return Ok(Turn::Paused(documents)),
+            }
+        }
+        Ok(Turn::Complete)
+    }
+
+    async fn ask(
+        &self,
+        route: &str,
+        request: &impl Serialize,
+    ) -> std::result::Result<(SemaphorePermit<'_>, Chunks), Refusal> {
+        let request = serde_json::to_value(request).map_err(Refusal::internal)?;
+        let place = self.places.acquire().await.map_err(Refusal::internal)?;
+        Ok((place, self.daemon.ask(route, request).await?))
+    }
+}
+
+async fn retried<T, F: Future<Output = std::result::Result<T, Refusal>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let mut failures = 0;
+    loop {
+        match attempt().await {
+            Ok(answer) => return Ok(answer),
+            Err(refusal) => back_off(refusal, &mut failures).await?,
+        }
+    }
+}
+
+/// Waits for the next attempt, or returns the error if there is none.
+async fn back_off(refusal: Refusal, failures: &mut u32) -> Result<()> {
+    *failures += 1;
+    if refusal.kind != RefusalKind::Unavailable || *failures > RETRIES {
+        return Err(refusal.into());
+    }
+    sleep(RETRY_STEP * *failures).await;
+    Ok(())
+}

@@ -1,0 +1,283 @@
+//! Streams documents through the stages of a plan. Nothing is read before the first document is asked for.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bson::{DateTime, RawDocument, RawDocumentBuf, cstr, rawdoc};
+use bytes::Bytes;
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use headwater_model::{Namespace, limits};
+use headwater_oplog::raw;
+use headwater_query::Context;
+use headwater_query::pipeline::{Collector, Foreign, Lookup, Produced, Stage, with_array};
+use tokio::task::coop::consume_budget;
+
+use crate::catalog::narrowest;
+use crate::error::{Code, Result};
+use crate::memory::Reservation;
+use crate::plan::{Plan, Source, check_depth, plan};
+use crate::remote::{Documents, Remote};
+
+/// `$lookup` reads the other collection once for this many documents, whose ObjectIds still fit into one request…
+const JOINED_DOCUMENTS: usize = 10_000;
+/// …or for this many bytes of them.
+const JOINED_BYTES: usize = 8 * limits::MIB;
+
+/// The surroundings of a pipeline.
+#[derive(Clone)]
+pub struct Run {
+    pub remote: Arc<Remote>,
+    pub database: String,
+    pub context: Context,
+    /// The document from which the collation of the context was parsed.
+    pub collation: RawDocumentBuf,
+    /// The stages of the pipelines around this one.
+    pub depth: usize,
+}
+
+/// The candidates of a `$lookup`.
+type Candidates = Arc<(Foreign, Reservation)>;
+
+impl Run {
+    pub fn plan(&self, collection: &str, stages: Vec<Stage>) -> Result<Plan> {
+        plan(
+            &self.remote.catalog,
+            Namespace::new(&self.database, collection),
+            stages,
+            &self.context,
+            &self.collation,
+        )
+    }
+
+    /// The results of a pipeline on a collection or view.
+    pub fn read(&self, collection: &str, stages: Vec<Stage>) -> Result<Documents> {
+        self.start(self.plan(collection, stages)?)
+    }
+
+    pub fn start(&self, plan: Plan) -> Result<Documents> {
+        self.through(
+            later(source(self.remote.clone(), plan.collection, plan.source)),
+            plan.stages,
+        )
+    }
+
+    /// The results of a pipeline on other documents.
+    pub fn through(&self, mut documents: Documents, mut stages: Vec<Stage>) -> Result<Documents> {
+        let inner = Run {
+            depth: self.depth + stages.len(),
+            ..self.clone()
+        };
+        check_depth(inner.depth)?;
+        while !stages.is_empty() {
+            let stage = stages.remove(0);
+            documents = inner.clone().stage(documents, stage, Stage::needed(&stages))?;
+        }
+        Ok(documents)
+    }
+
+    /// `needed` is the most results that the later stages take.
+    fn stage(self, input: Documents, stage: Stage, needed: Option<u64>) -> Result<Documents> {
+        Ok(match stage {
+            Stage::Match(filter, _) => each(input, move |document| {
+                Ok(filter.matches(&document)?.then_some(document))
+            }),
+            Stage::Transform(transform) => each(input, move |document| Ok(Some(transform.apply(document)?))),
+            Stage::Unwind(unwind) => input
+                .map(move |document| Result::Ok(produced(unwind.apply(document?)?)))
+                .try_flatten()
+                .boxed(),
+            Stage::Skip(count) => {
+                let mut skipped = 0..count;
+                each(input, move |document| Ok(skipped.next().is_none().then_some(document)))
+            }
+            Stage::Limit(count) => input.take(count as usize).boxed(),
+            Stage::Sort(sort) => {
+                let collector = Collector::sorting(sort, needed, &self.context);
+                later(self.collect(input, collector))
+            }
+            Stage::Collect(collector) => later(self.collect(input, collector)),
+            Stage::Lookup(lookup) => {
+                self.lookup(input.take(needed.unwrap_or(u64::MAX) as usize).fuse().boxed(), lookup)
+            }
+            Stage::Union(collection, stages) => input.chain(self.read(&collection, stages)?).boxed(),
+            Stage::Facet(facets) => stream::once(self.facets(input, facets)).boxed(),
+            Stage::CollectionStatistics(_) | Stage::IndexStatistics => {
+                return Err(Code::BadValue.because("$collStats and $indexStats must be the first stage"));
+            }
+        })
+    }
+
+    async fn collect(self, mut input: Documents, mut collector: Collector) -> Result<Documents> {
+        let mut reservation = self.remote.memory.reserve(0)?;
+        while let Some(document) = input.try_next().await? {
+            reservation.grow_to(collector.push(document)?)?;
+            consume_budget().await;
+        }
+        Ok(holding(produced(collector.finish()), reservation))
+    }
+
+    /// Reads documents into memory, until there are `count` of them or they have `bytes`.
+    async fn gather(&self, input: &mut Documents, count: usize, bytes: usize) -> Result<(Vec<Bytes>, Reservation)> {
+        let (mut documents, mut reservation, mut held) = (Vec::new(), self.remote.memory.reserve(0)?, 0);
+        while documents.len() < count
+            && held < bytes
+            && let Some(document) = input.try_next().await?
+        {
+            held += document.len() + size_of::<Bytes>();
+            reservation.grow_to(held)?;
+            // A copy does not keep the whole batch in memory.
+            documents.push(Bytes::copy_from_slice(&document));
+        }
+        Ok((documents, reservation))
+    }
+
+    async fn all(&self, mut input: Documents) -> Result<(Vec<Bytes>, Reservation)> {
+        self.gather(&mut input, usize::MAX, usize::MAX).await
+    }
+
+    async fn facets(self, input: Documents, facets: Vec<(String, Vec<Stage>)>) -> Result<Bytes> {
+        let (documents, _reservation) = self.all(input).await?;
+        let mut result = Bytes::from_static(&raw::EMPTY_DOCUMENT);
+        for (name, stages) in facets {
+            let (found, _) = self.all(self.through(from_memory(documents.clone()), stages)?).await?;
+            result = with_array(result, &name, found)?;
+        }
+        Ok(result)
+    }
+
+    fn lookup(self, input: Documents, lookup: Lookup) -> Documents {
+        let lookup = Arc::new(lookup);
+        let groups = stream::try_unfold((input, None::<Candidates>), move |(mut input, earlier)| {
+            let (run, lookup) = (self.clone(), lookup.clone());
+            async move {
+                let (documents, reservation) = run.gather(&mut input, JOINED_DOCUMENTS, JOINED_BYTES).await?;
+                if documents.is_empty() {
+                    return Result::Ok(None);
+                }
+                let candidates = match earlier {
+                    Some(candidates) => candidates,
+                    None => run.candidates(&lookup, &documents).await?,
+                };
+                let kept = (!lookup.is_by_field()).then(|| candidates.clone());
+                let join = move |document| run.clone().join(lookup.clone(), candidates.clone(), document);
+                Ok(Some((
+                    holding(from_memory(documents).and_then(join).boxed(), reservation),
+                    (input, kept),
+                )))
+            }
+        });
+        groups.try_flatten().boxed()
+    }
+
+    async fn candidates(&self, lookup: &Lookup, documents: &[Bytes]) -> Result<Candidates> {
+        let (mut candidates, mut reservation) = (Foreign::default(), self.remote.memory.reserve(0)?);
+        let mut found = self.read(&lookup.from, lookup.candidates(documents)?)?;
+        while let Some(document) = found.try_next().await? {
+            reservation.grow_to(lookup.keep(&mut candidates, &document)?)?;
+        }
+        Ok(Arc::new((candidates, reservation)))
+    }
+
+    async fn join(self, lookup: Arc<Lookup>, candidates: Candidates, document: Bytes) -> Result<Bytes> {
+        let (stages, context) = lookup.pipeline(&document)?;
+        let run = Run { context, ..self };
+        let matches = from_memory(lookup.matches(&candidates.0, &document)?);
+        let (results, _) = run.all(run.through(matches, stages)?).await?;
+        Ok(lookup.joined(document, results)?)
+    }
+}
+
+async fn source(remote: Arc<Remote>, name: Namespace, source: Source) -> Result<Documents> {
+    match source {
+        Source::Nothing => Ok(from_memory(Vec::new())),
+        Source::Scan(scan) => {
+            let request = remote.request(&name, scan.selection.as_bytes(), scan.limit);
+            Ok(remote.scan(request))
+        }
+        Source::Count(scan, collector) => {
+            let count = remote
+                .count(remote.request(&name, scan.selection.as_bytes(), None))
+                .await?;
+            Ok(from_memory(Vec::from_iter(
+                collector.of_count(count).filter(|_| count > 0),
+            )))
+        }
+        Source::CollectionStatistics(options) => Ok(listed([collection_statistics(&remote, &name, &options).await?])),
+        Source::IndexStatistics => {
+            let accesses = rawdoc! { "ops": 0_i64, "since": DateTime::from_millis(remote.host.clock.now_ms()) };
+            let described = |index: &RawDocumentBuf| {
+                let (name, key) = (index.get_str("name")?, index.get_document("key")?.to_owned());
+                Ok(rawdoc! { "name": name, "key": key, "accesses": accesses.clone(), "spec": index.clone() })
+            };
+            Ok(listed(
+                remote
+                    .catalog
+                    .stored(&name)?
+                    .indexes
+                    .iter()
+                    .map(described)
+                    .collect::<Result<Vec<_>>>()?,
+            ))
+        }
+    }
+}
+
+async fn collection_statistics(remote: &Remote, name: &Namespace, options: &RawDocument) -> Result<RawDocumentBuf> {
+    let catalog = remote.sizes().await?;
+    let mut statistics =
+        rawdoc! { "ns": name.to_string(), "localTime": DateTime::from_millis(remote.host.clock.now_ms()) };
+    if let Ok(storage) = options.get_document("storageStats") {
+        let scale = raw::find(storage.as_bytes(), "scale")?.and_then(|scale| scale.number());
+        statistics.append(
+            cstr!("storageStats"),
+            catalog.statistics(name, scale.unwrap_or(1).max(1))?,
+        );
+    }
+    if options.get_document("count").is_ok() {
+        statistics.append(cstr!("count"), narrowest(catalog.stored(name)?.count));
+    }
+    Ok(statistics)
+}
+
+fn later(documents: impl Future<Output = Result<Documents>> + Send + 'static) -> Documents {
+    documents.try_flatten_stream().boxed()
+}
+
+fn each(input: Documents, mut step: impl FnMut(Bytes) -> Result<Option<Bytes>> + Send + 'static) -> Documents {
+    input
+        .then(yielding)
+        .try_filter_map(move |document| ready(step(document)))
+        .boxed()
+}
+
+fn produced(documents: Produced) -> Documents {
+    stream::iter(documents).then(yielding).err_into().boxed()
+}
+
+/// Yields now and then, so that a time limit or a closed connection stops work that never waits.
+async fn yielding<T>(item: T) -> T {
+    consume_budget().await;
+    item
+}
+
+fn from_memory(documents: Vec<Bytes>) -> Documents {
+    produced(Box::new(documents.into_iter().map(Ok)))
+}
+
+pub fn listed(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Documents {
+    from_memory(
+        documents
+            .into_iter()
+            .map(|document| document.into_bytes().into())
+            .collect(),
+    )
+}
+
+/// Keeps a reservation as long as the documents.
+fn holding(documents: Documents, reservation: Reservation) -> Documents {
+    documents
+        .inspect(move |_| {
+            let _held = &reservation;
+        })
+        .boxed()
+}
