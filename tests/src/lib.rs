@@ -34,6 +34,7 @@ pub mod log_watch;
 pub mod mongod;
 pub mod mongos;
 pub mod notified;
+pub mod opened;
 pub mod process;
 pub mod proxy;
 pub mod released;

@@ -84,7 +84,7 @@ impl Wire {
 
 /// Whether a command and all its writes succeeded.
 pub fn is_done(reply: &Document) -> bool {
-    let ok = reply.get_f64("ok").is_ok_and(|ok| ok == 1.0);
+    let ok = reply.get_f64("ok").is_ok_and(|ok| ok == 1.0) || reply.get_i32("ok").is_ok_and(|ok| ok == 1);
     ok && !reply.contains_key("writeErrors") && !reply.contains_key("writeConcernError")
 }
 

@@ -3,6 +3,7 @@
 
 pub mod azure_double;
 pub mod builds;
+pub mod clients;
 mod conda;
 pub mod mongod;
 pub mod s3_double;

@@ -11,7 +11,7 @@ use crate::mongod::{cache_folder, clear};
 /// The version that it reports.
 pub const VERSION: &str = "100.13.0";
 
-const PACKAGE: Package = (
+pub(crate) const PACKAGE: Package = (
     "mongo-tools-100.13.0-ha770c72_0",
     "7657ddc595d8c85ae9c393c8672b394da3a9b1cb3a5a991e754a40da300c06d4",
 );

@@ -1,6 +1,7 @@
 //! The commands that read the past, against real servers.
 
 mod guards;
+mod open;
 mod questions;
 mod rewind;
 mod sharded;

@@ -1,5 +1,6 @@
 //! A sharded cluster answers as one.
 
+use headwater_tests::opened::Opened;
 use headwater_tests::{Cluster, Router, Transaction, until};
 use serde_json::json;
 
@@ -74,6 +75,12 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
             ask(headwater, &format!("query {ACCOUNTS} --at {at}")).await?["documents"],
             *accounts
         );
+        let opened = Opened::start(headwater, &format!("--at {at}")).await?;
+        let mut wire = opened.wire().await?;
+        let found = wire.find("bank", "accounts", doc! {}).await?;
+        assert_eq!(relaxed(&found), *accounts);
+        let counted = wire.command("bank", &doc! { "count": "accounts" }).await?;
+        assert_eq!(counted.get_i32("n")? as usize, found.len());
     }
     let member = format!("query bank/sh0 {ACCOUNTS} --filter {{balance:999}} --count");
     assert_eq!(text(headwater, &member).await?, "1\n");
