@@ -34,6 +34,7 @@ pub mod log_watch;
 pub mod mongod;
 pub mod mongos;
 pub mod notified;
+pub mod open_cost;
 pub mod opened;
 pub mod process;
 pub mod proxy;

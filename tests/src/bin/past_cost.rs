@@ -61,6 +61,7 @@ async fn main() -> Result<()> {
     println!("| the past of {:.2} GB | figure |\n|---|---|", made.bytes as f64 / 1e9);
     bench.lookups((STEADY_SECONDS * scale * 10.0) as usize).await?;
     bench.searches().await?;
+    headwater_tests::open_cost::measure(&bench.headwater, &bench.source.uri(), "company.orders").await?;
     bench.diffs().await?;
     bench.rewind().await
 }
