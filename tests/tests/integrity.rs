@@ -122,7 +122,7 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, of) = rest.split_once(' ').context("no type")?;
             ensure!(
-                name == family && kind.is_empty() && matches!(of, "gauge" | "counter"),
+                name == family && kind.is_empty() && matches!(of, "gauge" | "counter" | "histogram"),
                 "{line}"
             );
             ensure!((of == "counter") == name.ends_with("_total"), "{line}");
@@ -131,7 +131,10 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
         }
         let (sample, value) = line.rsplit_once(' ').context("no value")?;
         let (name, labels) = sample.split_once('{').unwrap_or((sample, "}"));
-        ensure!(name == family && !kind.is_empty(), "{line} is not of {family}");
+        ensure!(
+            xtask::monitoring::family(name) == family && !kind.is_empty(),
+            "{line} is not of {family}"
+        );
         for label in labels
             .strip_suffix('}')
             .context("open braces")?
@@ -210,7 +213,7 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     ensure!(samples.contains_key("process_resident_memory_bytes"), "{samples:?}");
     let documented = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/METRICS.md"))?;
     for sample in samples.keys() {
-        let name = sample.split('{').next().unwrap_or_default();
+        let name = xtask::monitoring::family(sample.split('{').next().unwrap_or_default());
         ensure!(documented.contains(&format!("`{name}")), "{name} is not documented");
     }
 
