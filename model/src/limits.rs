@@ -132,6 +132,22 @@ pub const CONTROL_MAILBOX_CAPACITY: usize = 1024;
 /// The largest settings, key or certificate file. The trusted authorities of a whole system, with their descriptions,
 /// take about one MiB.
 pub const TEXT_FILE_MAX_BYTES: usize = 4 * MIB;
+/// Lines of its log that a daemon keeps for support bundles: days of normal work, or the last minutes of trouble.
+pub const SUPPORT_LOG_LINES: usize = 2000;
+/// The longest of those lines, so that all of them take less than 4 MiB.
+pub const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
+/// Bytes of a log file in a support bundle, which should still fit into an e-mail.
+pub const SUPPORT_LOG_FILE_MAX_BYTES: u64 = 4 << 20;
+/// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
+pub const DOCTOR_STORE_S: u64 = 20;
+/// Seconds that `doctor` waits for a node, which tests its links first and then its stores and master keys.
+pub const DOCTOR_NODE_S: u64 = 50;
+/// `doctor` warns of clocks that differ by so many seconds: more than a slow answer explains.
+pub const CLOCK_SKEW_WARNING_S: u64 = 5;
+/// `doctor` warns so many days before a certificate expires. Automatic renewals are due at 30 days, so one has failed.
+pub const CERTIFICATE_WARNING_DAYS: i64 = 21;
+/// A directory is nearly full with less than this percentage of free space, which a groom needs to rewrite packs.
+pub const SPACE_LOW_PERCENT: u64 = 10;
 /// The longest API key in a file: it has to fit into an HTTP header, and servers accept 8 KiB for all headers.
 pub const KEY_MAX_BYTES: usize = 4 << 10;
 /// The longest connection string.

@@ -3,7 +3,7 @@
 //! * [`frame`]: the checksummed container of every slice, image and fetched document, stored or sent.
 //! * [`slices`]: headers of sync slices, oplog slices and fetched documents.
 //! * [`agent`]: the messages between an agent and the service; [`comparison`]: those that compare a backup with its source.
-//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`]: the messages of the user's API.
+//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`], [`diagnosis`]: the messages of the user's API.
 //! * [`internal`]: the envelope of calls between daemons.
 //! * [`zstandard`]: compression of frames and blocks.
 //! * [`redact`]: connection strings without their passwords (from the crate `model`).
@@ -14,6 +14,7 @@ pub mod access;
 pub mod admin;
 pub mod agent;
 pub mod comparison;
+pub mod diagnosis;
 pub mod frame;
 pub mod integrity;
 pub mod internal;

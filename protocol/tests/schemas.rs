@@ -10,6 +10,7 @@ use headwater_protocol::admin::{
     RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{Accepted, Refusal};
+use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
@@ -82,6 +83,8 @@ fn schemas() -> Map<String, Value> {
             AlertView,
             ChannelTest,
             ClusterView,
+            Diagnosis,
+            NodeReport,
             KeyView,
             CreatedKey,
             AuditView,

@@ -8,6 +8,7 @@ mod agents;
 mod alerts;
 mod cluster;
 mod deployments;
+mod diagnosis;
 mod holds;
 mod keys;
 mod maintenance;
@@ -29,6 +30,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         past::endpoints(),
         alerts::endpoints(),
         cluster::endpoints(),
+        diagnosis::endpoints(),
         keys::endpoints(),
         agents::endpoints(),
         without_key(),

@@ -12,11 +12,13 @@ use headwater_cluster::scrub;
 use headwater_model::{BackupState, ReplicaSetId};
 
 use crate::api::backup::Backup;
+use crate::base::timings::{BOUNDS, Histogram};
 
 /// A metric family: samples with the same name, help and type.
 struct Family {
     help: &'static str,
     kind: &'static str,
+    /// What follows the name of the family in each line, and the value.
     samples: Vec<(String, f64)>,
 }
 
@@ -25,21 +27,39 @@ struct Family {
 struct Page(BTreeMap<&'static str, Family>);
 
 impl Page {
-    fn add(&mut self, name: &'static str, kind: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
+    fn add(&mut self, name: &'static str, kind: &'static str, help: &'static str, series: String, value: f64) {
         let family = self.0.entry(name).or_insert_with(|| Family {
             help,
             kind,
             samples: Vec::new(),
         });
-        family.samples.push((labels_text(labels), value));
+        family.samples.push((series, value));
     }
 
     fn gauge(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
-        self.add(name, "gauge", help, labels, value);
+        self.add(name, "gauge", help, labels_text(labels), value);
     }
 
     fn counter(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
-        self.add(name, "counter", help, labels, value);
+        self.add(name, "counter", help, labels_text(labels), value);
+    }
+
+    fn histogram(&mut self, name: &'static str, help: &'static str, label: (&str, &str), of: &Histogram) {
+        let mut add = |suffix: &str, labels: &[(&str, &str)], value| {
+            self.add(
+                name,
+                "histogram",
+                help,
+                format!("{suffix}{}", labels_text(labels)),
+                value,
+            );
+        };
+        for (bound, count) in BOUNDS.iter().zip(of.buckets) {
+            add("_bucket", &[label, ("le", &bound.to_string())], count as f64);
+        }
+        add("_bucket", &[label, ("le", "+Inf")], of.count as f64);
+        add("_sum", &[label], of.seconds);
+        add("_count", &[label], of.count as f64);
     }
 
     fn text(self) -> String {
@@ -79,6 +99,7 @@ impl Backup {
             1.0,
         );
         self.of_cluster(&mut page);
+        self.of_durations(&mut page);
         let state = self.node.ctx.control.state();
         if self.node.ctx.control.is_leader() {
             let survey = self.survey(&state, None).await;
@@ -100,6 +121,29 @@ impl Backup {
             }
         }
         page.text()
+    }
+
+    fn of_durations(&self, page: &mut Page) {
+        for (operation, of) in self.node.store_timings.all() {
+            let label = ("operation", operation);
+            let help = "Durations of requests to the store.";
+            page.histogram("headwater_store_request_duration_seconds", help, label, &of);
+            let help = "Requests to the store that failed.";
+            page.counter(
+                "headwater_store_request_failures_total",
+                help,
+                &[label],
+                of.failures as f64,
+            );
+        }
+        for (task, of) in self.node.ctx.tuning.step_timings.all() {
+            let task = task.replace(' ', "_");
+            let label = ("task", task.as_str());
+            let help = "Durations of the steps of tasks.";
+            page.histogram("headwater_task_step_duration_seconds", help, label, &of);
+            let help = "Failures of tasks.";
+            page.counter("headwater_task_failures_total", help, &[label], of.failures as f64);
+        }
     }
 
     fn of_cluster(&self, page: &mut Page) {

@@ -9,6 +9,7 @@ mod checkpoints;
 pub mod checks;
 mod cluster;
 mod deployments;
+mod diagnosis;
 pub mod forwarding;
 pub mod holds;
 mod keys;

@@ -87,6 +87,9 @@ impl Backup {
             }
             PeerRequest::TrySource(order) => value(node.try_source(order).await),
             PeerRequest::TestChannels => value(self.test_channels_here().await),
+            PeerRequest::Diagnose => value(self.diagnose_here().await),
+            PeerRequest::Report => value(self.report_here().await),
+            PeerRequest::Clock => value(self.now_ms()),
             PeerRequest::Orders(request) => {
                 let agent = request.agent.clone();
                 node.trials.record_results(&request.tried);

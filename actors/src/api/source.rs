@@ -43,23 +43,8 @@ impl Backup {
         if state.level < Level::OWN {
             return Err(Refusal::new(RefusalKind::Conflict, ControlError::TooNew.to_string()));
         }
-        let mut sets = self.sets_of(name);
-        let members = known.sharding.as_ref().map(|sharding| &sharding.members);
-        let has_left = |set: &ReplicaSetId| members.is_some_and(|of| of.get(set.set()).is_some_and(|m| m.removed));
-        sets.retain(|set| !has_left(set));
-        let standings = self.standings(&sets).await?;
-        let tips = sets.iter().zip(&standings);
-        let tips = tips.filter_map(|(set, standing)| Some((set.set().to_owned(), standing.tip?)));
-        let mut members: BTreeMap<String, Optime> = tips.collect();
-        let stored = if known.sharding.is_none() { sets.last() } else { None };
-        let after = stored.and_then(|set| members.remove(set.set()));
-        let order = SourceTrial {
-            trial: self.node.ctx.host.entropy.number(),
-            deployment: name.clone(),
-            uri: uri.clone(),
-            after,
-            members,
-        };
+        let (order, sets) = self.trial(name, known, &uri).await?;
+        let stored = sets.last().filter(|_| known.sharding.is_none());
         let tried: Option<SourceTried> = self
             .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
             .await?;
@@ -90,6 +75,33 @@ impl Backup {
             untried: decision.untried,
             deployment: self.deployment(name).await?,
         })
+    }
+
+    /// The order to try whether the backup can continue at `uri`, and the replica sets that it is about.
+    pub(crate) async fn trial(
+        &self,
+        name: &DeploymentName,
+        known: &Deployment,
+        uri: &str,
+    ) -> Result<(SourceTrial, Vec<ReplicaSetId>), Refusal> {
+        let mut sets = self.sets_of(name);
+        let members = known.sharding.as_ref().map(|sharding| &sharding.members);
+        let has_left = |set: &ReplicaSetId| members.is_some_and(|of| of.get(set.set()).is_some_and(|m| m.removed));
+        sets.retain(|set| !has_left(set));
+        let standings = self.standings(&sets).await?;
+        let tips = sets.iter().zip(&standings);
+        let tips = tips.filter_map(|(set, standing)| Some((set.set().to_owned(), standing.tip?)));
+        let mut members: BTreeMap<String, Optime> = tips.collect();
+        let stored = if known.sharding.is_none() { sets.last() } else { None };
+        let after = stored.and_then(|set| members.remove(set.set()));
+        let order = SourceTrial {
+            trial: self.node.ctx.host.entropy.number(),
+            deployment: name.clone(),
+            uri: uri.to_owned(),
+            after,
+            members,
+        };
+        Ok((order, sets))
     }
 
     async fn standings(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, Refusal> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Context, Recipient};
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use headwater_host::Backoff;
 use parking_lot::Mutex;
 
@@ -46,6 +46,8 @@ pub trait Report: 'static {
     fn failed(&self, fault: &Fault);
     /// The child was built and runs.
     fn running(&self);
+    /// A step of the child ended, with or without success.
+    fn stepped(&self, _took: Duration) {}
 }
 
 /// Runs until the child is fenced; dropped by its owner to stop it.
@@ -58,7 +60,11 @@ where
     let (report, mut is_blocked) = (Rc::new(report), false);
     loop {
         let began = tokio::time::Instant::now();
-        let fault = match AssertUnwindSafe(build()).catch_unwind().await {
+        let timed = |work| Timed {
+            work,
+            report: report.clone(),
+        };
+        let fault = match AssertUnwindSafe(build().map_ok(timed)).catch_unwind().await {
             Ok(Ok(work)) if is_blocked => {
                 let (report, since) = (Some(report.clone()), tokio::time::Instant::now());
                 run(Retried { work, report, since }, &waker).await
@@ -88,6 +94,21 @@ where
             tracing::warn!(failures, "{name} failed and is retried: {fault}");
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Work whose steps are measured.
+struct Timed<W, R> {
+    work: W,
+    report: Rc<R>,
+}
+
+impl<W: Work, R: Report> Work for Timed<W, R> {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let began = tokio::time::Instant::now();
+        let next = self.work.step().await;
+        self.report.stepped(began.elapsed());
+        next
     }
 }
 

@@ -15,6 +15,8 @@ use headwater_store::pack::groom;
 use headwater_store::sealed::Keyring;
 
 use crate::base::channels::Channels;
+use crate::base::machine::Machine;
+use crate::base::timings::Timings;
 
 /// The settings that an operator chooses and the children need.
 #[derive(Clone, Debug)]
@@ -63,6 +65,10 @@ pub struct Tuning {
     pub thresholds: Thresholds,
     /// Measures the directories that this node writes to.
     pub directories: Measure,
+    /// Tests and describes the machine of this node; `None` in a simulation.
+    pub machine: Option<Arc<dyn Machine>>,
+    /// Where tasks record the durations of their steps.
+    pub step_timings: Timings,
     /// The channels that notify people of alerts.
     pub channels: Channels,
     /// Data keys, and where master keys come from.
@@ -106,6 +112,8 @@ impl Default for Tuning {
             loss: LossLimits::default(),
             thresholds: Thresholds::default(),
             directories: Measure::default(),
+            machine: None,
+            step_timings: Timings::default(),
             channels: Channels::default(),
             keyring: Keyring::default(),
             encrypt: false,

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::context::NodeContext;
+use crate::base::timings::Timings;
 use crate::node::disks::Disks;
 use crate::node::failure_detector::FailureDetector;
 use crate::node::source_trials::Trials;
@@ -59,6 +60,8 @@ pub struct Node {
     pub failure_detector: FailureDetector,
     /// Whether the store has space, judging by this node's writes.
     pub space: Space,
+    /// The durations of this node's requests to the store.
+    pub(crate) store_timings: Timings,
     /// The directories of all nodes.
     pub(crate) disks: Disks,
     /// A random number that distinguishes this process from all earlier ones of this node.

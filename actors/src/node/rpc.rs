@@ -67,6 +67,12 @@ pub enum PeerRequest {
     TrySource(SourceTrial),
     /// To the leader: send a test notification to every channel.
     TestChannels,
+    /// To any node: test its machine and its links to the others.
+    Diagnose,
+    /// To any node: its part of a support bundle.
+    Report,
+    /// To any node: its time, in milliseconds since 1970.
+    Clock,
     /// To a node that was removed from the cluster, which does not learn it otherwise.
     Removed,
 }

@@ -9,6 +9,7 @@ use headwater_store::space::{Space, SpaceMonitor};
 use parking_lot::Mutex;
 
 use crate::base::context::NodeContext;
+use crate::base::timings::{TimedObjects, Timings};
 use crate::node::disks::Disks;
 use crate::node::failure_detector::FailureDetector;
 use crate::node::source_trials::Trials;
@@ -21,6 +22,11 @@ impl Node {
     /// If this node is the whole cluster, it owns its replica sets when this returns; otherwise it does so as soon as
     /// there is a leader.
     pub async fn start(mut ctx: NodeContext) -> Result<Arc<Node>, Refusal> {
+        let store_timings = Timings::default();
+        ctx.objects = Arc::new(TimedObjects {
+            inner: ctx.objects,
+            timings: store_timings.clone(),
+        });
         let space = Space::default();
         ctx.objects = Arc::new(SpaceMonitor::new(ctx.objects, space.clone()));
         let node = Arc::new(Node {
@@ -29,6 +35,7 @@ impl Node {
             ctx,
             failure_detector: FailureDetector::default(),
             space,
+            store_timings,
             disks: Disks::default(),
             floor: OnceLock::new(),
             leaving: AtomicBool::new(false),

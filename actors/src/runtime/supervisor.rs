@@ -132,7 +132,12 @@ struct StatusReporter {
 }
 
 impl Report for StatusReporter {
+    fn stepped(&self, took: Duration) {
+        self.set.ctx.tuning.step_timings.record(self.kind.name(), took);
+    }
+
     fn failed(&self, fault: &Fault) {
+        self.set.ctx.tuning.step_timings.record_failure(self.kind.name());
         self.set
             .live_status
             .set_trouble(self.kind.name(), Some(fault.to_string()));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_model::limits::SPACE_LOW_PERCENT;
 use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
@@ -259,9 +260,8 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Trouble
     Some(Trouble::new("clocks_differ", set.to_string(), &text))
 }
 
-/// A directory is nearly full with less than this percentage of free space…
-const SPACE_LOW_PERCENT: u64 = 10;
-/// …until it has more than this one: otherwise every groom, which frees some space, could end the alert for a while.
+/// A directory stays nearly full until it has more than this percentage of free space: otherwise every groom, which frees
+/// some space, could end the alert for a while.
 const SPACE_ENOUGH_PERCENT: u64 = 15;
 
 fn space_low(state: &State, node: NodeId, directory: &Directory) -> Option<Trouble> {
