@@ -10,6 +10,7 @@ mod complete;
 mod daemon;
 mod deployment;
 mod deployment_name;
+mod doctor;
 mod explain;
 mod global;
 mod groom;
@@ -17,7 +18,9 @@ mod hold;
 #[cfg(test)]
 mod interfaces;
 mod key;
+mod key_export;
 mod losses;
+mod man_pages;
 mod options;
 mod past;
 mod preview;
@@ -32,6 +35,7 @@ mod snapshot_delete;
 mod snapshot_id;
 mod status;
 mod store;
+mod support;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -44,6 +48,7 @@ mod waiting;
 use std::ffi::OsString;
 use std::future::Future;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -51,7 +56,6 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::client::Client;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
-use crate::local;
 use crate::output::Format;
 use global::Global;
 
@@ -146,6 +150,17 @@ enum Command {
     /// Show and change the cluster of backup servers
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Test everything that backups need, and say what to do
+    Doctor(doctor::Doctor),
+    /// Collect information for a bug report
+    #[command(subcommand)]
+    Support(support::Support),
+    /// Write the man pages, for packages
+    #[command(hide = true)]
+    ManPages {
+        /// Existing folder
+        dir: PathBuf,
+    },
     /// Explain exit codes, connection options and settings
     #[command(subcommand)]
     Explain(explain::Explain),
@@ -208,6 +223,8 @@ fn run(cli: Cli) -> Outcome {
             | Command::Agent(_)
             | Command::Cluster(cluster::Cluster::Recover(_))
             | Command::Store(_)
+            | Command::Support(_)
+            | Command::Key(key::Key::Export(_))
     );
     if keeps {
         headwater_host::real::keep_private();
@@ -215,6 +232,9 @@ fn run(cli: Cli) -> Outcome {
     match cli.command {
         Command::Explain(explain) => explain.run(global.output),
         Command::Completions { shell } => completions(shell),
+        Command::ManPages { dir } => man_pages::write(Cli::described(), &dir),
+        Command::Doctor(doctor) => on_runtime(doctor.run(global)),
+        Command::Support(support::Support::Bundle(bundle)) => on_runtime(bundle.run(global)),
         Command::Quickstart(quickstart) => on_runtime(quickstart.run(global)),
         Command::Daemon(daemon) => on_runtime(daemon.run(global)),
         Command::Agent(agent) => on_runtime(agent.run(global)),
@@ -236,6 +256,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => ask(global, *restore, restore::Restore::run),
         Command::Key(key::Key::New { name }) => key::new(name, global.output),
+        Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
         Command::Key(key) => ask(global, key, key::Key::run),
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),
         Command::Store(store::Store::Move(moving)) => on_runtime(moving.run(global)),
@@ -247,13 +268,7 @@ fn run(cli: Cli) -> Outcome {
 
 /// Runs a command that calls the service.
 fn ask<C>(global: Global, command: C, run: impl AsyncFnOnce(C, &Client, Format) -> Outcome) -> Outcome {
-    let access = local::access(
-        &global.service,
-        global.key_file.as_deref(),
-        global.ca_file.as_deref(),
-        &typed::variable,
-    )?;
-    let client = Client::new(access)?;
+    let client = global.client()?;
     // Ctrl-C ends the process as usual, also at a prompt. Commands that must clean up first handle it themselves.
     on_runtime(run(command, &client, global.output))
 }

@@ -61,6 +61,14 @@ impl Client {
         read(self.send(Method::GET, path, None::<&()>).await?).await
     }
 
+    /// Sends a GET request that takes long, to the first address that answers a quick one.
+    pub async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
+        let quick = self.stream("/api/v1/cluster").await?;
+        let mut one = self.clone();
+        one.access.services = vec![quick.url().origin().ascii_serialization()];
+        one.get(path).await
+    }
+
     /// Sends a POST request.
     pub async fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Outcome<T> {
         read(self.send(Method::POST, path, Some(body)).await?).await

@@ -121,7 +121,7 @@ impl Exit {
                 "See `headwater verify status NAME` for what is affected; take a new snapshot, or resync if the head is.",
             ),
             Exit::Alert => (
-                "`headwater status --check` found that something needs attention.",
+                "`headwater status --check` or `headwater doctor` found that something needs attention.",
                 "See `headwater status` for what and why, and `headwater alerts list` for since when.",
             ),
             Exit::Incomplete => (

@@ -5,6 +5,8 @@ use std::io::IsTerminal;
 use headwater_model::written;
 use tracing_subscriber::EnvFilter;
 
+use crate::diagnosis::recent_log;
+
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
@@ -31,7 +33,7 @@ pub fn start(format: LogFormat, quiet: bool) {
     };
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| recent_log::Tee)
         .with_ansi(colours());
     let started = match format {
         LogFormat::Text => log.try_init(),

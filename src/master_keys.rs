@@ -32,6 +32,24 @@ pub fn keyring(source: Option<&MasterKeySource>, host: &Host) -> Keyring {
     }
 }
 
+/// The name of the current master key, after the key itself was fetched.
+pub async fn current(source: &MasterKeySource, host: &Host) -> Result<MasterKeyId, KeyFault> {
+    match source.clone() {
+        MasterKeySource::File(path) => {
+            KeyFile {
+                path,
+                host: host.clone(),
+            }
+            .current()
+            .await
+        }
+        MasterKeySource::Command { command, current } => {
+            let keys = KeyCommand { command, current };
+            Ok(keys.key(&keys.current).await?.id)
+        }
+    }
+}
+
 /// Keys in a file, which is read for every request.
 struct KeyFile {
     path: PathBuf,
@@ -93,7 +111,8 @@ impl MasterKeys for KeyCommand {
         let fault = |what: &str| {
             KeyFault(format!(
                 "the command {:?} {what}; try it by hand with HEADWATER_MASTER_KEY_NAME={id}",
-                self.command
+                // An argument may be a token, and this text reaches logs and support bundles.
+                self.command.split_whitespace().next().unwrap_or_default()
             ))
         };
         let mut parts = self.command.split_whitespace();

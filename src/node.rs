@@ -19,8 +19,10 @@ use headwater_protocol::internal::{ClusterKey, STRANGERS};
 use headwater_service::PeerEndpoint;
 use headwater_store::backend::open::{self, StoreUris};
 use headwater_store::objects::StoreError;
+use headwater_store::ownership;
 use tokio::sync::watch;
 
+use crate::diagnosis::ThisMachine;
 use crate::keys::Keys;
 use crate::transport::HttpTransport;
 use crate::{ca_certificates, master_keys, notify};
@@ -36,6 +38,8 @@ pub struct NodeSettings {
     pub settings: Settings,
     /// The API keys that it accepts.
     pub keys: Keys,
+    /// Whether the first node of `cluster.join` begins the cluster, if the store belongs to none.
+    pub bootstrap: bool,
 }
 
 /// A running node.
@@ -74,7 +78,14 @@ pub struct AgentSettings {
 }
 
 /// Starts a node. Must be called within an actix system, on a runtime with several threads.
-pub async fn start_node(NodeSettings { settings, keys }: NodeSettings, cluster_key: &str) -> anyhow::Result<Node> {
+pub async fn start_node(
+    NodeSettings {
+        settings,
+        keys,
+        bootstrap,
+    }: NodeSettings,
+    cluster_key: &str,
+) -> anyhow::Result<Node> {
     raise_open_files();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"), folder = %settings.dir.display(), store = %settings.store, listen = %settings.listen,
@@ -101,13 +112,25 @@ pub async fn start_node(NodeSettings { settings, keys }: NodeSettings, cluster_k
     let kv = open_disk(&host, &settings.dir)
         .await
         .context("cannot open the control state")?;
-    let seeds: Vec<NodeId> = (STRANGERS..).zip(&settings.join).map(|(id, _)| NodeId(id)).collect();
+    let address = advertised(&settings);
+    let others = (STRANGERS..)
+        .zip(&settings.join)
+        .filter(|(_, other)| !bootstrap || **other != address);
+    let seeds: Vec<NodeId> = others.map(|(id, _)| NodeId(id)).collect();
+    // If the store has an owner, the first node has lost its disk and joins like any other.
+    let begins = bootstrap
+        && settings.join.first() == Some(&address)
+        && Identity::load(&kv)?.is_none()
+        && ownership::owner(opened.objects.as_ref())
+            .await
+            .context("cannot use the store")?
+            .is_none();
     transport
         .addresses()
         .know((STRANGERS..).zip(settings.join.iter().cloned()));
     let options = JoinOptions {
-        address: advertised(&settings),
-        ask: seeds.clone(),
+        address,
+        ask: if begins { Vec::new() } else { seeds.clone() },
         program: Program::OWN,
     };
     let NodeIdentity { identity, node, voters } = join(
@@ -152,6 +175,11 @@ pub async fn start_node(NodeSettings { settings, keys }: NodeSettings, cluster_k
             cluster: identity.cluster.clone(),
             address: Some(options.address),
             directories: directories(&settings),
+            machine: Some(Arc::new(ThisMachine {
+                settings: settings.clone(),
+                host: host.clone(),
+                stores: opened.stores,
+            })),
             channels: notify::channels(&settings.channels, calls.flatten(), &host_name(), &host)?,
             seeds,
             backing_sets: opened.backing_sets,
@@ -186,7 +214,7 @@ pub async fn start_node(NodeSettings { settings, keys }: NodeSettings, cluster_k
 }
 
 /// Measures the node's own folder, and the stores that are directories.
-fn directories(settings: &Settings) -> Measure {
+pub fn directories(settings: &Settings) -> Measure {
     let stores = [
         Some(&settings.store),
         settings.oplog_store.as_ref(),

@@ -228,6 +228,11 @@ pub fn agent_read_rate(sources: &Sources<'_>) -> Result<Option<u64>, SettingsErr
     read_rate(&Lookup::new(sources)?)
 }
 
+/// A setting as it was written, with its secrets; empty if it is not set.
+pub fn text_of(sources: &Sources<'_>, key: Key) -> Result<String, SettingsError> {
+    Lookup::new(sources)?.get(key, String::new(), |text| Ok(text.to_owned()))
+}
+
 fn read_rate(lookup: &Lookup<'_>) -> Result<Option<u64>, SettingsError> {
     lookup.get(keys::AGENT_READ_RATE, None, |text| match bytes(text) {
         Ok(0) => Ok(None),

@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::logging::{self, LogFormat};
 use crate::node::{self, AgentSettings};
-use crate::{ca_certificates, keys, local, signals};
+use crate::{ca_certificates, keys, local, signals, systemd};
 
 /// Run an agent, which reads databases and sends them to the backup server.
 ///
@@ -63,6 +63,7 @@ impl Agent {
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
         let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;
         let services = local::checked_urls(&global.service)?;
+        let status = format!("agent of {}", services.join(", "));
         let id_file = self.id_file.unwrap_or_else(|| key_file.with_file_name("agent.id"));
         let settings = AgentSettings {
             services,
@@ -74,7 +75,7 @@ impl Agent {
         };
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
-            signals::stop_requested().await;
+            systemd::ready_until(signals::stop_requested(), || status.clone()).await;
             let _ = stop.send(true);
             std::future::pending::<()>().await;
         };

@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::failure::{Failure, Outcome, file_fault};
 use crate::logging::{self, LogFormat};
 use crate::node::{self, Node, NodeSettings};
-use crate::{keys, signals};
+use crate::{keys, signals, systemd};
 
 /// Run the backup server.
 #[derive(Debug, Args)]
@@ -38,6 +38,10 @@ pub struct Daemon {
     /// Join the cluster of these nodes, if DIR belongs to none
     #[arg(long, value_name = "ADDR[,ADDR]")]
     join: Option<String>,
+    /// Let all nodes have the same --join and --cluster-key, as in Kubernetes: the first of the list begins the cluster, if
+    /// the store belongs to none
+    #[arg(long, conflicts_with = "init")]
+    bootstrap: bool,
     /// Address and port at which other nodes reach this one [default: that of --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
@@ -102,22 +106,52 @@ impl Daemon {
         if self.init {
             settings.join.clear();
         }
+        if self.bootstrap && settings.join.is_empty() {
+            let failure = Failure::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
+            return Err(failure.help("give all of them with --join, each as its --advertise says"));
+        }
         let keys = keys::of_node(&settings.dir)?;
         let listen = settings.listen;
         if !listen.ip().is_loopback() && settings.tls.is_none() {
             tracing::warn!(%listen, "listening on the network without TLS: keys and data are sent unencrypted; set net.tls");
         }
         let admin_key = keys::admin_file(&settings.dir);
-        let node = start(NodeSettings { settings, keys }).await?;
+        // A start may wait long for other nodes, and the first process of a container ignores signals without a handler.
+        let mut stop = std::pin::pin!(signals::stop_requested());
+        let starting = start(NodeSettings {
+            settings,
+            keys,
+            bootstrap: self.bootstrap,
+        });
+        let node = tokio::select! {
+            biased;
+            () = &mut stop => return Ok(()),
+            started = starting => started?,
+        };
         tracing::info!(admin_key = %admin_key.display(), "the administrator's key is in this file");
+        // This runs once the port is open. Readiness does not wait for a leader, or the first of three could not be started.
         let leave = async {
-            signals::stop_requested().await;
+            systemd::ready_until(stop, || status_line(&node)).await;
             tracing::info!("handing over replica sets before shutdown");
             node.backup.leave().await;
         };
         let served = serve(&node, listen, leave).await;
         let stopped = end(node).await;
         served.and(stopped)
+    }
+}
+
+/// What `systemctl status` shows.
+fn status_line(node: &Node) -> String {
+    let cluster = node.backup.cluster();
+    let answering = cluster.nodes.iter().filter(|node| node.answers).count();
+    match node.backup.ready() {
+        Ok(()) => format!(
+            "node {}; {answering} of {} nodes answer",
+            cluster.node,
+            cluster.nodes.len()
+        ),
+        Err(refusal) => refusal.message,
     }
 }
 

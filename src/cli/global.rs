@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::cli::typed;
+use crate::client::Client;
+use crate::failure::Outcome;
+use crate::local;
 use crate::output::Format;
 
 /// Options of every command.
@@ -30,4 +33,12 @@ pub struct Global {
     /// Output format
     #[arg(long, global = true, value_enum, ignore_case = true, default_value = "table")]
     pub output: Format,
+}
+
+impl Global {
+    /// A client of the service that these options name.
+    pub fn client(&self) -> Outcome<Client> {
+        let (key_file, ca_file) = (self.key_file.as_deref(), self.ca_file.as_deref());
+        Client::new(local::access(&self.service, key_file, ca_file, &typed::variable)?)
+    }
 }

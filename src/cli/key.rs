@@ -8,6 +8,7 @@ use headwater_protocol::admin::{DeploymentView, Rewrapped};
 use headwater_store::sealed::key_file;
 use serde::Serialize;
 
+use crate::cli::key_export::Export;
 use crate::client::Client;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
@@ -18,6 +19,7 @@ use crate::output::{Format, table};
 #[command(before_help = "Examples:
   headwater key new > /etc/headwater/master.keys      for daemon --master-key-file
   headwater key list
+  headwater key export --config daemon.yaml --to-dir kit
   headwater key rotate                                after a new key was put first in the file
   headwater key rotate shop\n")]
 pub enum Key {
@@ -26,6 +28,8 @@ pub enum Key {
         /// Name for the key [default: k- and eight digits]
         name: Option<MasterKeyId>,
     },
+    /// Save what a recovery needs besides the store: master keys, and the address and credentials of the store
+    Export(Export),
     /// List the encrypted deployments with their master keys
     List,
     /// Encrypt the data keys with the current master key; the backups themselves are not rewritten
@@ -58,6 +62,7 @@ impl Key {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         match self {
             Key::New { name } => new(name, format),
+            Key::Export(export) => export.run(format).await,
             Key::List => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
                 format.print(&views, |views| list(views))

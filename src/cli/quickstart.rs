@@ -92,7 +92,12 @@ impl Quickstart {
             read_rate: settings.agent_read_rate,
             scans_at_once: SCANS_AT_ONCE,
         };
-        let node = daemon::start(NodeSettings { settings, keys }).await?;
+        let node = daemon::start(NodeSettings {
+            settings,
+            keys,
+            bootstrap: false,
+        })
+        .await?;
 
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {

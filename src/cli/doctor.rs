@@ -1,0 +1,107 @@
+//! `headwater doctor`: tests everything that backups need, and says what to do.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use headwater_host::Host;
+use headwater_protocol::diagnosis::{Diagnosis, Severity};
+
+use crate::cli::global::Global;
+use crate::cli::{daemon, typed};
+use crate::diagnosis::{self, HERE};
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome};
+use crate::output::{aligned, counted, wrapped};
+
+/// With the columns before it, a text of this width fits a terminal of 120.
+const TEXT_WIDTH: usize = 80;
+
+/// Test sources, rights, clocks, stores, space, keys, certificates and cluster links.
+///
+/// Every daemon tests its machine, and an agent logs in at each source again. The exit code is 11 if a test fails.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater doctor
+  headwater doctor --config /etc/headwater/daemon.yaml      before the first start, or if the daemon does not start\n")]
+pub struct Doctor {
+    /// Test this settings file on this machine, without a daemon; run it as the daemon's user
+    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    config: Option<PathBuf>,
+    /// Exit with code 11 for warnings too
+    #[arg(long)]
+    strict: bool,
+}
+
+impl Doctor {
+    /// Runs the command.
+    pub async fn run(self, global: Global) -> Outcome {
+        let found = match &self.config {
+            Some(file) => of_settings(file).await?,
+            None => global
+                .client()?
+                .get_patiently("/api/v1/doctor")
+                .await
+                .map_err(with_local_test)?,
+        };
+        global.output.print(&found, |found| shown(found))?;
+        let warnings = if self.strict {
+            count(&found, Severity::Warning)
+        } else {
+            0
+        };
+        match count(&found, Severity::Failed) + warnings {
+            0 => Ok(()),
+            failed => Err(Failure::new(
+                Exit::Alert,
+                format!("{} did not succeed", counted(failed, "test")),
+            )),
+        }
+    }
+}
+
+fn with_local_test(mut failure: Failure) -> Failure {
+    if let (Exit::Unreachable, Some(help)) = (failure.exit, &mut failure.help) {
+        help.push_str(". If the daemon does not start, run `headwater doctor --config FILE` on its machine");
+    }
+    failure
+}
+
+/// Tests a settings file on this machine.
+pub async fn of_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
+    let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+    Ok(match daemon::settings([], Some(file)) {
+        Ok(settings) => {
+            let valid = Diagnosis::new("settings", HERE, format!("{} is valid", file.display()));
+            [vec![valid], diagnosis::before_start(settings, host).await].concat()
+        }
+        Err(failure) => {
+            vec![Diagnosis::new("settings", HERE, failure.message).failed("see `headwater explain settings`")]
+        }
+    })
+}
+
+fn count(found: &[Diagnosis], severity: Severity) -> usize {
+    found.iter().filter(|one| one.severity == severity).count()
+}
+
+/// The worst results come last, where the terminal still shows them.
+fn shown(found: &[Diagnosis]) -> String {
+    let mut rows = Vec::new();
+    for (severity, label) in [
+        (Severity::Ok, "ok"),
+        (Severity::Warning, "WARNING"),
+        (Severity::Failed, "FAILED"),
+    ] {
+        for one in found.iter().filter(|one| one.severity == severity) {
+            let mut first = [label.to_owned(), one.subject.clone(), one.test.clone()];
+            // The help stays on one line, since it may have a command to copy.
+            let help = one.help.iter().map(|help| format!("help: {help}"));
+            for line in wrapped(&one.text, TEXT_WIDTH).into_iter().chain(help) {
+                rows.push(std::mem::take(&mut first).into_iter().chain([line]).collect());
+            }
+        }
+    }
+    let warnings = counted(count(found, Severity::Warning), "warning");
+    let (ok, failed) = (count(found, Severity::Ok), count(found, Severity::Failed));
+    format!("{}\n\n{ok} ok, {warnings}, {failed} failed", aligned(&rows))
+}

@@ -1,0 +1,136 @@
+//! `headwater key export`: saves a recovery kit, after testing that its keys open the store.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use headwater_config::{Settings, keys as settings_keys};
+use headwater_host::real::read_pem;
+use headwater_model::StoreUri;
+use headwater_store::ownership;
+use serde::Serialize;
+
+use crate::cli::{daemon, typed};
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome, file_fault};
+use crate::keys;
+use crate::output::Format;
+use crate::recover::Recovery;
+use crate::recovery_kit::{self, Kit};
+
+/// The options of `key export`.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater key export --config /etc/headwater/daemon.yaml --to-dir /media/safe/kit
+  headwater key export --store s3://backups/prod --master-key-file master.keys --to-dir kit --dry-run\n")]
+pub struct Export {
+    /// Folder to create
+    #[arg(long, value_name = "DIR", value_parser = typed::path())]
+    to_dir: PathBuf,
+    /// Settings file of the daemon
+    #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
+    config: Option<PathBuf>,
+    /// Storage of the backups, if the daemon gets it by a flag
+    #[arg(long, value_name = "URI")]
+    store: Option<String>,
+    /// File with master keys, if the daemon gets it by a flag
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<String>,
+    /// Test the keys and list the files, but write nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Exported {
+    done: bool,
+    files: Vec<String>,
+    deployments: Vec<String>,
+    not_included: Vec<String>,
+}
+
+impl Export {
+    /// Runs the command.
+    pub async fn run(self, format: Format) -> Outcome {
+        let folder = &self.to_dir;
+        if folder.exists() {
+            let failure = Failure::new(Exit::Conflict, format!("{} exists already", folder.display()));
+            return Err(failure.help("choose another name: an older kit may have keys that this one lacks"));
+        }
+        let flags = [
+            (settings_keys::STORE_URI, "--store", self.store),
+            (
+                settings_keys::ENCRYPTION_MASTER_KEY_FILE,
+                "--master-key-file",
+                self.master_key_file,
+            ),
+        ];
+        let (settings, kit) = daemon::resolved(flags, self.config.as_deref(), |sources| {
+            Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
+        })?;
+        let mut files = vec![
+            ("README.txt".to_owned(), kit.instructions()),
+            (recovery_kit::SETTINGS.to_owned(), kit.settings),
+        ];
+        for (name, file) in kit.copies {
+            let content = read_pem(&file).map_err(|e| file_fault("read", &file, &e))?;
+            files.push((name, String::from_utf8_lossy(&content).into_owned()));
+        }
+        let deployments = recoverable(&settings).await?;
+        if !self.dry_run {
+            write(folder, &files)?;
+        }
+        let exported = Exported {
+            done: !self.dry_run,
+            files: files.into_iter().map(|(name, _)| name).collect(),
+            deployments,
+            not_included: kit.not_included,
+        };
+        format.print(&exported, |exported| shown(exported, folder))
+    }
+}
+
+/// The deployments that a recovery with these settings finds. Fails if a key is missing.
+async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
+    let help = "give the settings of a daemon that has run: --config, or --store and --master-key-file";
+    let empty = || Failure::new(Exit::NotFound, format!("{} holds no backups", settings.store)).help(help);
+    // Opening a directory as a store would create folders in it, which the daemon's user may not be able to use.
+    if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(ownership::KEY).try_exists(), Ok(false)))
+    {
+        return Err(empty());
+    }
+    let recovery = Recovery::open(settings).await.map_err(|failure| failure.help(help))?;
+    let plan = recovery.plan().map_err(|_| empty())?;
+    Ok(plan
+        .report
+        .deployments
+        .iter()
+        .map(|found| found.name.to_string())
+        .collect())
+}
+
+fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
+    std::fs::create_dir(folder).map_err(|e| file_fault("make the folder", folder, &e))?;
+    // The instructions are written last, so a kit that has them is complete.
+    files
+        .iter()
+        .rev()
+        .try_for_each(|(name, text)| keys::write_private(&folder.join(name), text))?;
+    std::fs::File::open(folder)
+        .and_then(|folder| folder.sync_all())
+        .map_err(|e| file_fault("write", folder, &e))
+}
+
+fn shown(exported: &Exported, folder: &Path) -> String {
+    let opened = match exported.deployments.is_empty() {
+        true => "no deployment yet".to_owned(),
+        false => exported.deployments.join(", "),
+    };
+    format!(
+        "{} {}: {}.\nThese settings and keys open the store, which has {opened}.\n\nNot in the kit:\n- {}\n\n\
+         Keep the kit in a safe, and export again after a new master key or new credentials of the store.",
+        if exported.done { "Wrote" } else { "Would write" },
+        folder.display(),
+        exported.files.join(", "),
+        exported.not_included.join("\n- "),
+    )
+}

@@ -1,0 +1,76 @@
+//! Tests the certificates of a daemon: whether they fit its key, and for how long they are valid.
+
+use std::path::Path;
+
+use headwater_config::Settings;
+use headwater_host::real::{TlsAcceptor, read_pem};
+use headwater_model::limits::CERTIFICATE_WARNING_DAYS;
+use headwater_protocol::diagnosis::Diagnosis;
+use yasna::tags::TAG_UTCTIME;
+use yasna::{ASN1Result, BERReader};
+
+const DAY_S: i64 = 86_400;
+
+/// Tests the files that the settings name; `now_s` is in seconds since 1970.
+pub fn diagnose(subject: &str, settings: &Settings, now_s: i64) -> Vec<Diagnosis> {
+    let found = |text: &str| Diagnosis::new("certificate", subject, text);
+    let Some(tls) = &settings.tls else {
+        return vec![match settings.listen.ip().is_loopback() {
+            true => found("none is needed, since only this machine reaches the daemon"),
+            false => {
+                found("keys and data cross the network unencrypted").warning("set net.tls.certFile and net.tls.keyFile")
+            }
+        }];
+    };
+    if let Err(error) = TlsAcceptor::open(&tls.cert, &tls.key) {
+        return vec![found(&error.to_string()).failed("correct net.tls.certFile and net.tls.keyFile")];
+    }
+    let judged = |file: &Path, validity: Option<(i64, i64)>| {
+        let found = |text: &str| found(&format!("{} {text}", file.display()));
+        match validity {
+            None => found("has no readable certificate").failed("put certificates in PEM there"),
+            Some((from, _)) if now_s < from => found("is not valid yet").failed("check the clock of this machine"),
+            Some((_, to)) if to < now_s => found("has expired").failed("renew the certificate"),
+            Some((_, to)) => match (to - now_s) / DAY_S {
+                days if days < CERTIFICATE_WARNING_DAYS => {
+                    found(&format!("expires within {} days", days + 1)).warning("renew the certificate")
+                }
+                days => found(&format!("is valid for {days} more days")),
+            },
+        }
+    };
+    // A chain needs all its certificates. A list of authorities may keep an old one beside its successor.
+    let mut all = vec![judged(&tls.cert, validities(&tls.cert).min_by_key(|(_, to)| *to))];
+    all.extend(
+        tls.ca
+            .as_ref()
+            .map(|ca| judged(ca, validities(ca).max_by_key(|(_, to)| *to))),
+    );
+    all
+}
+
+fn validities(file: &Path) -> impl Iterator<Item = (i64, i64)> {
+    let blocks = pem::parse_many(read_pem(file).unwrap_or_default()).unwrap_or_default();
+    let certificates = blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE");
+    certificates.filter_map(|block| validity(block.contents()))
+}
+
+/// The first and the last second of a certificate. Of its signed fields, only the validity is two times (RFC 5280, 4.1).
+fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
+    let fields = |der: &[u8]| yasna::parse_der(der, |all| all.collect_sequence_of(|one| one.read_der())).ok();
+    let times = |der: &[u8]| {
+        yasna::parse_der(der, |all| {
+            all.read_sequence(|two| Ok((time(two.next())?, time(two.next())?)))
+        })
+    };
+    fields(fields(certificate)?.first()?)?
+        .iter()
+        .find_map(|field| times(field).ok())
+}
+
+fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
+    Ok(match reader.lookahead_tag()? == TAG_UTCTIME {
+        true => reader.read_utctime()?.datetime().unix_timestamp(),
+        false => reader.read_generalized_time()?.datetime().unix_timestamp(),
+    })
+}

@@ -1,0 +1,136 @@
+//! Tests and describes the machine of a daemon, for `headwater doctor` and `headwater support bundle`.
+
+mod certificates;
+mod keys;
+pub mod recent_log;
+mod storage;
+
+use std::fmt;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use headwater_actors::Machine;
+use headwater_config::{MasterKeySource, Settings};
+use headwater_host::Host;
+use headwater_model::{DeploymentName, StoreUri, WrappedKey};
+use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_store::objects::Objects;
+
+/// The machine that this process runs on.
+pub struct ThisMachine {
+    /// The settings of the daemon.
+    pub settings: Settings,
+    /// Clock, entropy and blocking work.
+    pub host: Host,
+    /// The stores that the daemon has open.
+    pub stores: Vec<(StoreUri, Arc<dyn Objects>)>,
+}
+
+impl fmt::Debug for ThisMachine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ThisMachine")
+    }
+}
+
+#[async_trait]
+impl Machine for ThisMachine {
+    async fn diagnose(&self, subject: &str, data_keys: &[(DeploymentName, WrappedKey)]) -> Vec<Diagnosis> {
+        let mut stores = Vec::new();
+        for (uri, objects) in &self.stores {
+            stores.push(storage::of_open_store(subject, uri, objects.as_ref(), &self.host));
+        }
+        let master_keys = keys::of_master_keys(subject, &self.settings, data_keys, &self.host);
+        let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
+        found.extend(master_keys);
+        found.push(of_channels(subject, &self.settings));
+        let (subject, settings, now_ms) = (subject.to_owned(), self.settings.clone(), self.host.clock.now_ms());
+        let of_files = move || {
+            [
+                keys::of_files(&subject, &settings),
+                storage::of_space(&subject, &settings),
+                certificates::diagnose(&subject, &settings, now_ms / 1000),
+            ]
+        };
+        found.extend(self.host.blocking(of_files).await.concat());
+        found
+    }
+
+    fn report(&self) -> NodeReport {
+        NodeReport {
+            system: system(),
+            settings: without_secrets(&self.settings),
+            log: recent_log::lines(),
+            ..NodeReport::default()
+        }
+    }
+}
+
+/// The subject of tests that need no daemon.
+pub const HERE: &str = "this machine";
+
+/// Tests whether a daemon could work with these settings.
+pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
+    let listen = settings.listen;
+    let mut found = vec![match TcpListener::bind(listen) {
+        Ok(_) => Diagnosis::new("service", HERE, format!("{listen} is free")),
+        Err(error) => {
+            let found = Diagnosis::new("service", HERE, format!("cannot listen at {listen}: {error}"));
+            match error.kind() {
+                std::io::ErrorKind::AddrInUse => found.warning("unless that is the daemon itself, change net.listen"),
+                _ => found.failed("set net.listen to an address of this machine"),
+            }
+        }
+    }];
+    found.push(storage::of_folder(HERE, &settings.dir, &host));
+    for uri in [&settings.store]
+        .into_iter()
+        .chain(&settings.oplog_store)
+        .chain(&settings.sync_store)
+    {
+        found.push(storage::of_closed_store(HERE, uri, &host).await);
+    }
+    let machine = ThisMachine {
+        settings,
+        host,
+        stores: Vec::new(),
+    };
+    found.extend(machine.diagnose(HERE, &[]).await);
+    found
+}
+
+fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
+    let to = &settings.channels;
+    let found = |text| Diagnosis::new("notifications", subject, text);
+    match to.webhook.is_some()
+        || to.slack.is_some()
+        || to.teams.is_some()
+        || to.pager_duty.is_some()
+        || to.email.is_some()
+    {
+        true => found("a channel is set; `headwater alerts test` sends a message to it"),
+        false => found("no channel is set, so alerts reach no person")
+            .warning("set one in the section `alerts`, unless Prometheus watches this daemon"),
+    }
+}
+
+/// The version of this program, and what it runs on.
+pub fn system() -> String {
+    let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    let (version, architecture) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
+    format!(
+        "Headwater {version}, Linux {}, {architecture}, {processors} processors",
+        kernel.trim()
+    )
+}
+
+/// The settings in effect. Stores and channels hide their secrets by their types; a command may have one in an argument.
+pub fn without_secrets(settings: &Settings) -> Vec<String> {
+    let mut settings = settings.clone();
+    if let Some(MasterKeySource::Command { command, .. }) = &mut settings.master_keys {
+        *command = "***".to_owned();
+    }
+    format!("{settings:#?}").lines().map(recent_log::redacted).collect()
+}

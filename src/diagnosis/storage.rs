@@ -1,0 +1,105 @@
+//! Tests stores, folders and their free space.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_config::Settings;
+use headwater_host::Host;
+use headwater_model::StoreUri;
+use headwater_model::limits::{DOCTOR_STORE_S, SPACE_LOW_PERCENT};
+use headwater_protocol::diagnosis::Diagnosis;
+use headwater_store::backend::open::{self, StoreUris};
+use headwater_store::objects::{Objects, StoreError};
+use headwater_store::ownership;
+use tokio::time::{Instant, timeout};
+
+use crate::{node, output};
+
+/// Tests a store that a daemon works with. Nothing is written to one without a claim, which may be a bare mount point.
+pub async fn of_open_store(subject: &str, uri: &StoreUri, objects: &dyn Objects, host: &Host) -> Diagnosis {
+    let test = async {
+        match ownership::owner(objects).await? {
+            Some(_) => round_trip(objects, host).await,
+            None => Err(StoreError::NotFound(ownership::KEY.to_owned())),
+        }
+    };
+    judged(subject, uri, test).await
+}
+
+/// Tests a store without a daemon. A directory is not opened as a store, which would leave folders of this user in it.
+pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diagnosis {
+    if let StoreUri::File(folder) = uri {
+        return of_folder(subject, folder, host);
+    }
+    let test = async {
+        let opened = open::open(&StoreUris::one(uri.clone()), host).await?;
+        round_trip(opened.objects.as_ref(), host).await
+    };
+    judged(subject, uri, test).await
+}
+
+/// Tests whether this user can write to a folder, or create it.
+pub fn of_folder(subject: &str, folder: &Path, host: &Host) -> Diagnosis {
+    let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    let probe = existing.join(format!(".probe-{:016x}", host.entropy.number()));
+    let written = std::fs::write(&probe, "probe").and(std::fs::remove_file(&probe));
+    let (action, folder) = (if existing == folder { "write to" } else { "create" }, folder.display());
+    match written {
+        Ok(()) => Diagnosis::new("store", subject, format!("this user can {action} {folder}")),
+        Err(error) => Diagnosis::new("store", subject, format!("this user cannot {action} {folder}: {error}"))
+            .failed("make the daemon's user the owner of this folder, and run this command as that user"),
+    }
+}
+
+async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result<(), StoreError>>) -> Diagnosis {
+    let began = Instant::now();
+    let found = |text: String| Diagnosis::new("store", subject, format!("{uri}: {text}"));
+    let help = match uri {
+        StoreUri::File(_) => "check that it is mounted, has space, and belongs to the daemon's user",
+        _ => "check its address and credentials, and the rights to write, read, list and delete",
+    };
+    match timeout(Duration::from_secs(DOCTOR_STORE_S), test).await {
+        Ok(Ok(())) => found(format!(
+            "write, read, list and delete took {} ms",
+            began.elapsed().as_millis()
+        )),
+        Ok(Err(error)) => found(error.to_string()).failed(help),
+        Err(_) => found(format!("it did not answer within {DOCTOR_STORE_S} s")).failed(help),
+    }
+}
+
+async fn round_trip(objects: &dyn Objects, host: &Host) -> Result<(), StoreError> {
+    let key = format!("probe/{:016x}-doctor", host.entropy.number());
+    let content = Bytes::from(key.clone());
+    objects.put_new(&key, content.clone()).await?;
+    let (read, listed) = (objects.get(&key).await, objects.list(&key).await);
+    objects.delete(&key).await?;
+    match read? == content && listed?.len() == 1 {
+        true => Ok(()),
+        false => Err(StoreError::refused(&key, "it does not return what was just written")),
+    }
+}
+
+/// Tests the free space of the node's folder, and of stores that are directories.
+pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
+    let measured = node::directories(settings)
+        .0
+        .map(|measure| measure())
+        .unwrap_or_default();
+    let judged = measured.into_iter().map(|directory| {
+        let (free, total) = (directory.free_bytes, directory.total_bytes);
+        let text = format!(
+            "{} has {} of {} free",
+            directory.path,
+            output::bytes(free),
+            output::bytes(total)
+        );
+        let found = Diagnosis::new("space", subject, text);
+        match free < total / 100 * SPACE_LOW_PERCENT {
+            true => found.warning("add space, or keep less: `headwater schedule set`, then `headwater groom run`"),
+            false => found,
+        }
+    });
+    judged.collect()
+}

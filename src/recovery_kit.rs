@@ -1,0 +1,125 @@
+//! Plans a recovery kit: the files that, with the stores, suffice to recover on a new machine.
+
+use std::path::{PathBuf, absolute};
+
+use headwater_config::keys::{STORE_OPLOG_URI, STORE_SYNC_URI, STORE_URI};
+use headwater_config::settings::text_of;
+use headwater_config::{MasterKeySource, Settings, SettingsError, Sources};
+use headwater_model::StoreUri;
+use percent_encoding::percent_decode_str;
+use serde_json::json;
+
+/// The name of the kit's settings file.
+pub const SETTINGS: &str = "recovery.yaml";
+
+/// What a kit consists of.
+pub struct Kit {
+    /// The text of [`SETTINGS`]. It names the copies by paths relative to the kit.
+    pub settings: String,
+    /// The files to copy, each with its name in the kit.
+    pub copies: Vec<(String, PathBuf)>,
+    /// What a recovery needs beyond the kit, for people.
+    pub not_included: Vec<String>,
+}
+
+impl Kit {
+    /// The kit of a daemon with these settings. Addresses, certificates and channels belong to the lost machine.
+    pub fn plan(sources: &Sources<'_>) -> Result<Kit, SettingsError> {
+        let settings = Settings::resolve(sources)?;
+        let mut kit = Kit {
+            settings: "store:\n".to_owned(),
+            copies: Vec::new(),
+            not_included: Vec::new(),
+        };
+        let stores = [
+            (STORE_URI, Some(&settings.store)),
+            (STORE_OPLOG_URI, settings.oplog_store.as_ref()),
+            (STORE_SYNC_URI, settings.sync_store.as_ref()),
+        ];
+        for (key, store) in stores {
+            if let Some(store) = store {
+                let name = key.path.trim_start_matches("store.");
+                let uri = kit.add_store(name, store, &text_of(sources, key)?);
+                kit.set(name, &uri);
+            }
+        }
+        kit.settings.push_str("encryption:\n");
+        kit.set("byDefault", if settings.encrypt { "on" } else { "off" });
+        match settings.master_keys {
+            Some(MasterKeySource::File(file)) => {
+                kit.set("masterKeyFile", "master.keys");
+                kit.copies.push(("master.keys".to_owned(), file));
+            }
+            Some(MasterKeySource::Command { command, current }) => {
+                kit.set("masterKeyCommand", &command);
+                kit.set("masterKey", current.as_str());
+                kit.not_included
+                    .push("the master keys: keep the program of masterKeyCommand, and its access to them".to_owned());
+            }
+            None => {}
+        }
+        kit.not_included
+            .push("the passwords of the sources: restores need none, continuing a backup does".to_owned());
+        Ok(kit)
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        // A string of JSON is one of YAML.
+        self.settings.push_str(&format!("  {name}: {}\n", json!(value)));
+    }
+
+    /// Adds the files that the options of a store name, and returns a URI that names the copies.
+    fn add_store(&mut self, name: &str, store: &StoreUri, uri: &str) -> String {
+        if let StoreUri::File(folder) = store {
+            let folder = absolute(folder).unwrap_or_else(|_| folder.clone());
+            self.not_included.push(format!(
+                "the backups in {}: that folder must outlive this machine",
+                folder.display()
+            ));
+            return StoreUri::File(folder).to_string();
+        }
+        let (address, options) = uri.split_once('?').unwrap_or((uri, ""));
+        let mut has_login = address.contains('@') || matches!(store, StoreUri::Mongodb(_));
+        let options = options.split('&').map(|option| match option.split_once('=') {
+            Some((key, path)) if names_file(key) => {
+                has_login |= !key.eq_ignore_ascii_case("caFile");
+                let copy = format!("{name}.{key}");
+                self.copies.push((
+                    copy.clone(),
+                    percent_decode_str(path).decode_utf8_lossy().into_owned().into(),
+                ));
+                format!("{key}={copy}")
+            }
+            _ => option.to_owned(),
+        });
+        let options = options.collect::<Vec<_>>().join("&");
+        if !has_login {
+            self.not_included.push(format!(
+                "the credentials of {store}, which come from the environment or the machine"
+            ));
+        }
+        format!("{address}?{options}").trim_end_matches('?').to_owned()
+    }
+
+    /// The instructions that are saved with the kit.
+    pub fn instructions(&self) -> String {
+        format!(
+            "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe, apart from the store.\n\n\
+             Run these commands in this folder. A drill, which changes nothing:\n\n  \
+             headwater cluster recover --config {SETTINGS} --dry-run\n\n\
+             A recovery, only if every daemon is lost, since it locks them out:\n\n  \
+             headwater cluster recover --config {SETTINGS} --dir node\n  \
+             headwater daemon --config {SETTINGS} --dir node &\n  \
+             headwater timeline --key-file node/admin.key\n  \
+             headwater restore NAME --at latest --to-uri mongodb://HOST --key-file node/admin.key\n\n\
+             Not in this kit:\n- {missing}\n",
+            version = env!("CARGO_PKG_VERSION"),
+            missing = self.not_included.join("\n- "),
+        )
+    }
+}
+
+fn names_file(option: &str) -> bool {
+    let option = option.to_ascii_lowercase();
+    option.ends_with("file") && option != "profile"
+}
