@@ -1,0 +1,94 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: headwater
+spec:
+  serviceName: headwater-nodes
+  replicas: 3
+  # A daemon is ready only with a majority, so after an outage all must start at once. Updates still go one by one.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  # The others need 2 s to see that a daemon is back, and to hand replica sets over to it.
+  minReadySeconds: 3
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7480"}
+    spec:
+      # The hand-over takes up to 5 s for each replica set, and open requests get 10 s.
+      terminationGracePeriodSeconds: 90
+      automountServiceAccountToken: false
+      # Kubernetes would set variables that begin with HEADWATER_, as settings do.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+      containers:
+        - name: daemon
+          image: headwater:0.2.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          args:
+            - daemon
+            - --bootstrap
+            - --join=headwater-0.headwater-nodes:7480,headwater-1.headwater-nodes:7480,headwater-2.headwater-nodes:7480
+            - --advertise=$(POD_NAME).headwater-nodes:7480
+            - --listen=0.0.0.0:7480
+            - --dir=/var/lib/headwater/node
+            - --config=/etc/headwater/daemon.yaml
+            - --cluster-key=/etc/headwater/cluster.key
+            - --log-format=json
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # For commands that are run by `kubectl exec`.
+            - {name: HEADWATER_KEY_FILE, value: /var/lib/headwater/node/admin.key}
+          ports:
+            - {name: http, containerPort: 7480}
+          # A new node opens its port when its cluster and its store have answered.
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # Two minutes are longer than any pause of a machine that is only overloaded.
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6
+          # Enough for about 2 TiB of data: see "Sizes" in OPERATING.md.
+          resources:
+            requests: {cpu: 500m, memory: 1Gi}
+            limits: {memory: 4Gi}
+          volumeMounts:
+            - {name: state, mountPath: /var/lib/headwater}
+            - {name: settings, mountPath: /etc/headwater, readOnly: true}
+      volumes:
+        - name: settings
+          secret: {secretName: headwater, defaultMode: 288} # 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        # The control state is small; restores write temporary files here.
+        resources: {requests: {storage: 20Gi}}
