@@ -1,0 +1,65 @@
+//! What operators rely on: `doctor`, support bundles, recovery kits, systemd, Kubernetes and monitoring.
+
+mod doctor;
+mod kubernetes;
+mod monitoring;
+mod recovery_kit;
+mod support;
+mod systemd;
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use bson::doc;
+use headwater_tests::verification::until_complete;
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data};
+
+const VERSION: &str = "6.0.5";
+/// Part of every password in these tests.
+const SECRET: &str = "s3cr3t";
+
+fn workspace() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Writes a file that only its owner can read, and returns its path.
+fn private_file(folder: &Path, name: &str, text: &str) -> Result<String> {
+    let file = folder.join(name);
+    std::fs::write(&file, text)?;
+    std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;
+    Ok(file.display().to_string())
+}
+
+fn is_private(path: &Path) -> Result<bool> {
+    Ok(path.metadata()?.permissions().mode() & 0o077 == 0)
+}
+
+/// Writes the file of master keys, with a key that repeats one digit.
+fn master_keys(folder: &Path, digit: &str) -> Result<String> {
+    private_file(folder, "keys", &format!("k1 {}\n", digit.repeat(64)))
+}
+
+/// Starts daemon and agent, and backs up a new source that has a login, with encryption.
+async fn back_up(env: &TestEnvironment, headwater: &mut Headwater) -> Result<ReplicaSet> {
+    let source = env
+        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
+        .await?;
+    filler_data::fill(source.client(), 40, 1000).await?;
+    let user = doc! { "createUser": "backup", "pwd": SECRET, "roles": ["backup", "clusterMonitor"] };
+    source.client().database("admin").run_command(user).await?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    let uri = source.uri().replace("://", &format!("://backup:{SECRET}@"));
+    headwater
+        .json(&["deployment", "add", "default", "--encrypt", "--uri", &uri])
+        .await?;
+    until_complete(headwater).await?;
+    Ok(source)
+}
+
+fn with_master_keys(env: &TestEnvironment) -> Result<Headwater> {
+    Ok(env
+        .headwater()?
+        .with_env("HEADWATER_ENCRYPTION_MASTER_KEY_FILE", &master_keys(env.path(), "a")?))
+}
