@@ -211,7 +211,7 @@ fn uri(port: u16) -> String {
 }
 
 /// A free port, below the range that the kernel uses for outgoing connections.
-pub(crate) fn free_port() -> Result<u16> {
+pub fn free_port() -> Result<u16> {
     let mut rng = rand::thread_rng();
     for _ in 0..1000 {
         let port = rng.gen_range(17_000..32_000);

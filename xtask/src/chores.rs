@@ -24,12 +24,16 @@ pub fn cargo<'a>(arguments: &[&'a str]) -> Step<'a> {
 
 /// Runs a program of this workspace that is already built.
 pub fn built<'a>(profile: &str, name: &str, arguments: &[&'a str]) -> Step<'a> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from);
     Step {
-        program: target.join(profile).join(name),
+        program: target_dir().join(profile).join(name),
         arguments: arguments.to_vec(),
         variables: Vec::new(),
     }
+}
+
+/// The folder that cargo builds in.
+pub fn target_dir() -> PathBuf {
+    workspace().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// The folder of the workspace.

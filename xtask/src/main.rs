@@ -5,6 +5,7 @@ mod chores;
 mod demo;
 mod fixtures;
 mod named;
+mod package;
 mod test;
 mod upgrade;
 mod verify;
@@ -48,6 +49,16 @@ enum Chore {
     },
     /// Writes the documentation of the HTTP API from its endpoints and types.
     Api,
+    /// Writes the Prometheus rules and the Grafana dashboard from the list of metrics.
+    Monitoring,
+    /// Makes the program, a .tar.gz, a .deb, an .rpm and an OCI image, with checksums and an SBOM.
+    Package(package::Options),
+    /// Installs the packages into roots of their own, and backs up and restores with each; needs the rights of root.
+    CheckPackage {
+        /// Only these checks.
+        #[arg(value_parser = package::check::CHECKS.map(|(name, _)| name))]
+        checks: Vec<String>,
+    },
     /// Shows a backup and a restore on a real replica set.
     Demo,
     /// Creates the files in `tests/fixtures` again: builds release 0.1.0 and lets it write them, which takes a quarter of an
@@ -215,6 +226,9 @@ fn main() -> Result<()> {
         Chore::Sim { seeds, hours } => sim(seeds, hours),
         Chore::Fixtures { ask_again, names } => fixtures::make(ask_again, &names),
         Chore::Api => api::write(),
+        Chore::Monitoring => monitoring(),
+        Chore::Package(options) => package::run(options),
+        Chore::CheckPackage { checks } => package::check::run(&checks),
         Chore::Demo => demo::run(),
         Chore::Bench { scale, dev } => bench(scale, dev),
         Chore::PastCost { documents, dev } => measured("past_cost", &[&documents.to_string()], dev),
@@ -289,6 +303,13 @@ fn measured_for<T: ToString>(name: &str, number: usize, what: &[T], dev: bool) -
         .collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     measured(name, &arguments, dev)
+}
+
+fn monitoring() -> Result<()> {
+    for (file, text) in xtask::monitoring::files(&chores::workspace())? {
+        std::fs::write(file, text)?;
+    }
+    Ok(())
 }
 
 fn storm(faults: usize, seed: u64) -> Result<()> {

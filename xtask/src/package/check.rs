@@ -1,0 +1,41 @@
+//! `cargo xtask check-package`: runs the scripts of `packaging/check`.
+
+use anyhow::{Result, ensure};
+
+use super::dist;
+use super::files::require;
+use crate::chores::{built, cargo};
+
+/// The checks, and the programs that each needs.
+pub const CHECKS: [(&str, &[&str]); 7] = [
+    ("tar", &[]),
+    ("lint", &["lintian", "promtool", "kubernetes-validate", "jq", "curl"]),
+    ("image", &["umoci", "jq"]),
+    ("deb", &["debootstrap"]),
+    ("rpm", &["debootstrap"]),
+    ("boot", &["debootstrap", "qemu-system-x86_64", "mke2fs"]),
+    ("git", &["git"]),
+];
+
+/// Runs these checks; all, if none is named.
+pub fn run(names: &[String]) -> Result<()> {
+    let chosen = CHECKS
+        .iter()
+        .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
+    for (name, programs) in chosen.clone() {
+        ensure!(
+            *name == "git" || dist().exists(),
+            "there are no packages: run `cargo xtask package` first"
+        );
+        require(programs, "docs/DEVELOPING.md says where to get it")?;
+    }
+    // With a test in the selection, the dependencies have the features that they were compiled with for the tests.
+    cargo(&["build", "--workspace", "--bin", "installed", "--test", "tidy"]).run()?;
+    for (name, _) in chosen {
+        let script = format!("packaging/check/{name}.sh");
+        built("debug", "installed", &[&script])
+            .with("DIST", dist().to_string_lossy())
+            .run()?;
+    }
+    Ok(())
+}
