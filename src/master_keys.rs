@@ -111,8 +111,11 @@ impl MasterKeys for KeyCommand {
         let fault = |what: &str| {
             KeyFault(format!(
                 "the command {:?} {what}; try it by hand with HEADWATER_MASTER_KEY_NAME={id}",
-                // An argument may be a token, and this text reaches logs and support bundles.
-                self.command.split_whitespace().next().unwrap_or_default()
+                // An argument or a variable may be a token, and this text reaches logs and support bundles.
+                self.command
+                    .split_whitespace()
+                    .find(|part| !part.contains('='))
+                    .unwrap_or_default()
             ))
         };
         let mut parts = self.command.split_whitespace();
@@ -180,6 +183,16 @@ mod tests {
             fault.contains("64 hexadecimal digits") && !fault.contains("secret-words"),
             "{fault}"
         );
+    }
+
+    #[tokio::test]
+    async fn an_error_names_the_program_without_its_variables_and_arguments() {
+        let keys = KeyCommand {
+            command: "TOKEN=secret false --token secret".to_owned(),
+            current: id("k1"),
+        };
+        let fault = keys.key(&id("k1")).await.unwrap_err().to_string();
+        assert!(fault.contains("false") && !fault.contains("secret"), "{fault}");
     }
 
     #[tokio::test]
