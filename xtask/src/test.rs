@@ -26,6 +26,8 @@ pub fn run(matrix: bool) -> Result<()> {
     }
     // The same packages are selected as for the tests, so that dependencies are compiled only once.
     cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
+    // Many tests wait for servers, so one more than there are cores keeps the cores busy.
+    let threads = (std::thread::available_parallelism()?.get() + 1).to_string();
     let tests = if has("nextest") {
         let profile = if matrix {
             "matrix"
@@ -34,8 +36,6 @@ pub fn run(matrix: bool) -> Result<()> {
         } else {
             "default"
         };
-        // Many tests wait for servers, so one more than there are cores keeps the cores busy.
-        let threads = (std::thread::available_parallelism()?.get() + 1).to_string();
         cargo(&[
             "nextest",
             "run",
