@@ -144,6 +144,10 @@ pub const PROBLEM_MAX_BYTES: usize = 2 << 10;
 pub const RESTORE_TEXT_MAX_BYTES: usize = 24 << 10;
 /// Deployments in one cluster.
 pub const DEPLOYMENTS_MAX: usize = 4096;
+/// Items in a page of a list, unless the request says otherwise: about two screens.
+pub const PAGE_DEFAULT_ITEMS: usize = 50;
+/// Most items in a page of a list. All deployments fit into one, so that a caller can get them in one order.
+pub const PAGE_MAX_ITEMS: usize = 5000;
 /// Replica sets in one deployment.
 pub const REPLICA_SETS_PER_DEPLOYMENT: usize = 256;
 /// Snapshots of one replica set that are requested but not complete.

@@ -61,6 +61,24 @@ pub struct KeyView {
     pub created: String,
 }
 
+/// The key that made a request, and what it may do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CallerView {
+    /// The name of the key.
+    pub name: KeyName,
+    /// The role of the key.
+    pub role: KeyRole,
+    /// The deployments that the key is for; empty for all.
+    pub deployments: Vec<DeploymentName>,
+    /// Whether it may change what is backed up, and how.
+    pub may_operate: bool,
+    /// Whether it may restore, read the past and rewind.
+    pub may_restore: bool,
+    /// Whether it may change keys and nodes, and read the audit log.
+    pub may_administer: bool,
+}
+
 /// An entry of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -3,7 +3,7 @@
 //! * [`frame`]: the checksummed container of every slice, image and fetched document, stored or sent.
 //! * [`slices`]: headers of sync slices, oplog slices and fetched documents.
 //! * [`agent`]: the messages between an agent and the service; [`comparison`]: those that compare a backup with its source.
-//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`]: the messages of the user's API.
+//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`], [`lists`]: the messages of the user's API.
 //! * [`internal`]: the envelope of calls between daemons.
 //! * [`zstandard`]: compression of frames and blocks.
 //! * [`redact`]: connection strings without their passwords (from the crate `model`).
@@ -17,6 +17,7 @@ pub mod comparison;
 pub mod frame;
 pub mod integrity;
 pub mod internal;
+pub mod lists;
 pub mod past;
 mod position;
 pub mod retention;

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
     RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, Timeline,
@@ -13,6 +13,7 @@ use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
+use headwater_protocol::lists::{Namespaces, NamespacesRequest, Overview, Page, PlanRequest};
 use headwater_protocol::past::{ChangesRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, VersionsRequest};
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
@@ -51,6 +52,9 @@ fn schemas() -> Map<String, Value> {
             CheckQuery,
             CheckRequest,
             VerificationRequest,
+            Page,
+            NamespacesRequest,
+            PlanRequest,
             RestoreRequest,
             RestoreOrder,
             QueryRequest,
@@ -66,6 +70,8 @@ fn schemas() -> Map<String, Value> {
         settings.for_serialize(),
         [
             Status,
+            Overview,
+            Namespaces,
             DeploymentView,
             SourceChanged,
             Rewrapped,
@@ -82,6 +88,7 @@ fn schemas() -> Map<String, Value> {
             AlertView,
             ChannelTest,
             ClusterView,
+            CallerView,
             KeyView,
             CreatedKey,
             AuditView,

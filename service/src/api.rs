@@ -43,7 +43,7 @@ fn without_key() -> Vec<Endpoint> {
         Endpoint::without_key("/readyz", "text/plain", "Answers with status 200 when the daemon can serve requests, otherwise with 503.", probes::readyz),
         Endpoint::without_key("/metrics", "text/plain", "Metrics in the text format of Prometheus.", probes::metrics),
         Endpoint::without_key("/api/v1/openapi.json", "application/json", "This API as an OpenAPI document.", console::openapi),
-        Endpoint::without_key("/", "text/html", "A page for browsers that shows the status.", console::page),
+        Endpoint::without_key("/", "text/html", "The console, for browsers.", console::page),
     ]
 }
 
@@ -76,7 +76,8 @@ mod tests {
             assert_eq!(is_audited(action), Some(false), "{action}");
         }
         for endpoint in endpoints.iter().filter(|endpoint| endpoint.method != Method::GET) {
-            let is_expected = endpoint.is_audited || endpoint.right == Some(Ship) || endpoint.action == "restore plan";
+            let shows_names_only = ["restore plan", "namespaces"].contains(&endpoint.action);
+            let is_expected = endpoint.is_audited || endpoint.right == Some(Ship) || shows_names_only;
             assert!(is_expected, "{}", endpoint.action);
         }
     }

@@ -34,9 +34,14 @@ impl Principal {
     /// Whether the key is for this subject: `DEPLOYMENT`, `DEPLOYMENT/SET`, or either before a colon and a text. A
     /// subject that belongs to no deployment needs a key for all deployments.
     pub fn covers_subject(&self, subject: &str) -> bool {
-        let deployment = subject.split([':', '/']).next().unwrap_or_default();
+        let deployment = deployment_of_subject(subject);
         self.scope.is_empty() || DeploymentName::new(deployment).is_ok_and(|name| self.scope.contains(&name))
     }
+}
+
+/// The part of a subject that names its deployment, if it has one.
+pub(crate) fn deployment_of_subject(subject: &str) -> &str {
+    subject.split([':', '/']).next().unwrap_or_default()
 }
 
 impl Backup {

@@ -14,6 +14,8 @@ pub mod holds;
 mod keys;
 mod membership;
 mod metrics;
+mod namespaces;
+mod overview;
 mod past;
 mod restores;
 mod rewind;

@@ -2,10 +2,11 @@
 
 use headwater_protocol::admin::Status;
 use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
+use headwater_protocol::lists::{Overview, Page};
 
 use crate::access::Authorized;
 use crate::audit::Details;
-use crate::endpoint::{Answer, Endpoint, get, post};
+use crate::endpoint::{Answer, Endpoint, Query, get, post};
 use crate::error::ApiError;
 use crate::permissions::Permission::{Operate, View};
 
@@ -16,6 +17,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/alerts/ack", Operate, "alerts ack", "Acknowledges an alert.", acknowledge),
         post("/api/v1/alerts/test", Operate, "alerts test", "Sends a test notification through every channel.", test_channels),
         get("/api/v1/status", View, "status", "Shows the state of every deployment and replica set, with open alerts.", status),
+        get("/api/v1/overview", View, "overview", "Shows totals and one page of deployments, the worst first.", overview),
     ]
 }
 
@@ -44,6 +46,11 @@ async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertVie
 
 async fn test_channels(request: Authorized) -> Answer<Vec<ChannelTest>> {
     Ok(request.backup.test_channels().await?)
+}
+
+async fn overview(request: Authorized, page: Query<Page>) -> Answer<Overview> {
+    let status = status(request.clone()).await?;
+    Ok(request.backup.overview(&status, &page.0)?)
 }
 
 async fn status(request: Authorized) -> Answer<Status> {

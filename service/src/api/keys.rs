@@ -1,22 +1,35 @@
 //! API keys and the audit log.
 
 use headwater_model::KeyName;
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::agent::Accepted;
 
 use crate::access::Authorized;
 use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, delete, get, post};
-use crate::permissions::Permission::Administer;
+use crate::permissions::Permission::{Administer, Operate, Restore, View};
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
+        get("/api/v1/access/caller", View, "access caller", "Shows the key that makes the request, and what it may do.", caller),
         get("/api/v1/access/keys", Administer, "access list", "Lists the API keys, without their secrets.", list),
         post("/api/v1/access/keys", Administer, "access create", "Creates an API key. Only this answer contains its secret.", create),
         delete("/api/v1/access/keys/{key}", Administer, "access revoke", "Revokes the API key with this name.", revoke),
         get("/api/v1/access/log", Administer, "access log", "Shows the audit log, the newest entry first.", log),
     ]
+}
+
+async fn caller(request: Authorized) -> Answer<CallerView> {
+    let key = request.caller;
+    Ok(CallerView {
+        name: key.name,
+        role: key.role,
+        deployments: key.scope.into_iter().collect(),
+        may_operate: Operate.is_of(key.role),
+        may_restore: Restore.is_of(key.role),
+        may_administer: Administer.is_of(key.role),
+    })
 }
 
 async fn list(request: Authorized) -> Answer<Vec<KeyView>> {

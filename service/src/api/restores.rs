@@ -1,6 +1,7 @@
 //! Restores and their archives.
 
-use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
+use headwater_protocol::lists::{Namespaces, NamespacesRequest, PlanRequest};
 
 use crate::access::Authorized;
 use crate::archive::Archive;
@@ -12,6 +13,7 @@ use crate::permissions::Permission::{Restore, View};
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
+        post("/api/v1/deployments/{name}/namespaces", Restore, "namespaces", "Lists one page of the databases or collections of a point in time.", namespaces).not_audited(),
         post("/api/v1/deployments/{name}/restores/plan", Restore, "restore plan", "Shows what a restore would do. Nothing is written.", plan_restore).not_audited(),
         post("/api/v1/deployments/{name}/restores", Restore, "restore start", "Starts a restore.", start_restore),
         get("/api/v1/restores", View, "restores list", "Lists the restores.", restores),
@@ -37,8 +39,21 @@ fn add_restore_to_audit(request: &Authorized, view: &RestoreView, about: String)
     });
 }
 
-async fn plan_restore(request: Authorized, restore: RestoreRequest) -> Answer<RestorePlanView> {
-    Ok(request.backup.plan_restore(&request.deployment()?, &restore).await?)
+async fn namespaces(request: Authorized, body: NamespacesRequest) -> Answer<Namespaces> {
+    Ok(request.backup.namespaces(&request.deployment()?, &body).await?)
+}
+
+async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestorePlanView> {
+    let mut plan = request
+        .backup
+        .plan_restore(&request.deployment()?, &body.restore)
+        .await?;
+    let listed = plan.namespaces.len().min(body.limit.unwrap_or(usize::MAX));
+    for namespace in plan.namespaces.split_off(listed) {
+        plan.namespaces_left_out += 1;
+        plan.bytes_left_out += namespace.bytes;
+    }
+    Ok(plan)
 }
 
 async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<RestoreView> {
