@@ -1,30 +1,41 @@
-//! A read-only page at `/` that shows the same as `headwater status`. It is one embedded file without external resources. Its
-//! content security policy names its style and its script by their hashes, so that no other script can run in it.
+//! Serves the console at `/`. It is built from `console/` into one file, so that a browser never mixes parts from daemons of
+//! different releases. Its content security policy names its style and its script by their hashes, so that no other script
+//! can run in it.
 
-use actix_web::http::header;
-use actix_web::{HttpRequest, HttpResponse};
+use std::io::Write;
+use std::sync::LazyLock;
 
-const PAGE: &str = include_str!("console.html");
-/// SHA-256 of the page's script. After a change, the test below shows the new one.
-const SCRIPT: &str = "j/8e6pSIBcKkdMWUx6cAhRyDwiRToUiHTXqkhw2R6PI=";
-/// SHA-256 of the page's style.
-const STYLE: &str = "BS9ukS7mfb3fnygNE9uOrnjmnRPoAhNYaFKnTqSEIaE=";
+use actix_web::http::header::{self, AcceptEncoding, Encoding};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
-fn policy() -> String {
-    format!(
-        "default-src 'none'; script-src 'sha256-{SCRIPT}'; style-src 'sha256-{STYLE}'; connect-src 'self'; \
-         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-    )
-}
+const PAGE: &str = include_str!("../../console/dist/index.html");
+const POLICY: &str = include_str!("../../console/dist/policy.txt");
 
-pub(crate) async fn page(_: HttpRequest) -> HttpResponse {
-    HttpResponse::Ok()
+static COMPRESSED: LazyLock<std::io::Result<Vec<u8>>> = LazyLock::new(|| {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(PAGE.as_bytes())?;
+    encoder.finish()
+});
+
+pub(crate) async fn page(request: HttpRequest) -> HttpResponse {
+    let mut response = HttpResponse::Ok();
+    response
         .content_type("text/html; charset=utf-8")
-        .insert_header((header::CONTENT_SECURITY_POLICY, policy()))
+        .insert_header((header::CONTENT_SECURITY_POLICY, POLICY))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .insert_header((header::REFERRER_POLICY, "no-referrer"))
         .insert_header((header::CACHE_CONTROL, "no-cache"))
-        .body(PAGE)
+        .insert_header((header::VARY, "accept-encoding"));
+    let accepted = request.get_header::<AcceptEncoding>();
+    let encoding = accepted.and_then(|accepted| accepted.negotiate([Encoding::gzip(), Encoding::identity()].iter()));
+    match &*COMPRESSED {
+        Ok(bytes) if encoding == Some(Encoding::gzip()) => response
+            .insert_header((header::CONTENT_ENCODING, "gzip"))
+            .body(bytes.as_slice()),
+        _ => response.body(PAGE),
+    }
 }
 
 /// The description of the API for tools. It is the same for every daemon of a release, so it needs no key.
@@ -49,24 +60,13 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_admits_the_page_as_it_is() {
-        assert_eq!(SCRIPT, hash_of("script"));
-        assert_eq!(STYLE, hash_of("style"));
-    }
-
-    #[test]
-    fn the_page_takes_nothing_from_elsewhere() {
-        for foreign in [
-            "http:",
-            "https:",
-            "//cdn",
-            "src=",
-            "@import",
-            "style=",
-            "onclick",
-            "innerHTML",
-        ] {
-            assert!(!PAGE.contains(foreign), "{foreign}");
+    fn the_policy_admits_the_page_as_it_is_and_nothing_else() {
+        assert!(POLICY.starts_with("default-src 'none';"));
+        for tag in ["script", "style"] {
+            assert!(
+                POLICY.contains(&format!("{tag}-src 'sha256-{}';", hash_of(tag))),
+                "{tag}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The Backup HTTP Service: the agent's ingest, the user's API, a read-only console page, probes and metrics.
+//! The Backup HTTP Service: the agent's ingest, the user's API, the console, probes and metrics.
 //!
 //! It has no state and decides nothing: it checks the key, reads the body within a limit, calls [`Backup`], and turns the result
 //! into HTTP.

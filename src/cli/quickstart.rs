@@ -127,7 +127,7 @@ impl Quickstart {
             env!("CARGO_PKG_VERSION")
         ));
         progress.say(&format!(
-            "  service  {url}  (status page; key in {})",
+            "  service  {url}  (console; key in {})",
             keys::admin_file(dir).display()
         ));
         progress.say(&format!("  data     {}", dir.display()));

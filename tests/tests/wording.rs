@@ -320,9 +320,6 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     ("waypoint", "actors/src/restores/plan.rs", "a value of the API"),
     ("who", "service/src/audit.rs", "a field of the audit log"),
-    ("note", "service/src/console.html", "a class of the style sheet"),
-    ("word", "service/src/console.html", "the state, shown as a word"),
-    ("history", "service/src/console.html", "the browser's history"),
 ];
 
 #[test]
@@ -599,7 +596,7 @@ fn files() -> Result<Vec<(String, String)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let listed = Command::new("git")
         .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .args(["*.rs", "*.md", "*.html", "*.js"])
+        .args(["*.rs", "*.md", "*.html", "*.js", ":!console/dist"])
         .current_dir(&root)
         .output()
         .context("cannot run git")?;

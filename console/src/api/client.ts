@@ -1,0 +1,42 @@
+// Sends requests with the key, and turns every refusal into an error with the daemon's message.
+
+import createClient from "openapi-fetch";
+import type { paths, Refusal } from "../../generated/api";
+import { apiKey, caller, signOut } from "../state/session";
+
+/** A daemon that hangs must not leave an old, healthy state on the screen. Reads of state take seconds at most. */
+const GET_TIMEOUT_MS = 30_000;
+
+async function send(request: Request): Promise<Response> {
+  const key = apiKey.value;
+  request.headers.set("authorization", `Bearer ${key}`);
+  const readsState = request.method === "GET" && !/\/restores\/\d+\/archive$/.test(request.url);
+  const abort = readsState ? AbortSignal.timeout(GET_TIMEOUT_MS) : request.signal;
+  const response = await fetch(request.clone(), { cache: "no-store", signal: abort }).catch(() => {
+    throw new Error("The daemon does not answer. Check that it runs, and that this computer reaches it.");
+  });
+  if (response.ok) return response;
+  const refusal: Partial<Refusal> = await response.json().catch(() => ({}));
+  if (refusal.still_planning) {
+    await new Promise((resolve) => setTimeout(resolve, 1000 * Number(response.headers.get("retry-after") ?? 1)));
+    return send(request);
+  }
+  if (key === apiKey.value && response.status === 401) {
+    signOut(
+      caller.value ? "Your key is no longer valid. Sign in with another one." : "This key is unknown, or was revoked.",
+    );
+  } else if (key === apiKey.value && response.status === 403 && !caller.value) {
+    signOut("The key of an agent cannot sign in. Use a key of any other role.");
+  }
+  throw new Error(refusal.message ?? `The daemon answered with status ${response.status}.`);
+}
+
+// The address is relative, so that a reverse proxy can serve the console below any path.
+export const serviceUrl = new URL(".", location.href).href.replace(/\/$/, "");
+export const client = createClient<paths>({ baseUrl: serviceUrl, fetch: send });
+
+export async function answerOf<T>(request: Promise<{ data?: T }>): Promise<T> {
+  const { data } = await request;
+  if (data === undefined) throw new Error("The daemon sent an empty answer.");
+  return data;
+}

@@ -1,0 +1,89 @@
+import type { ComponentType } from "preact";
+import { deploymentApi } from "../api/deployment";
+import { service } from "../api/service";
+import { BrowseTab } from "../browse/BrowseTab";
+import { CompareTab } from "../browse/CompareTab";
+import { hostsOf } from "../model/commands";
+import { RestoreTab } from "../restore/RestoreTab";
+import { RewindTab } from "../restore/RewindTab";
+import { DeploymentContext } from "../state/deployment";
+import { usePoll } from "../state/requests";
+import { deploymentLink, route } from "../state/route";
+import { may, type Right } from "../state/session";
+import { TimelineTab } from "../timeline/TimelineTab";
+import { Requires } from "../ui/actions";
+import { Screen } from "../ui/layout";
+import { Loaded, Notice, Remarks, StateBadge, toneOf } from "../ui/status";
+import { HoldsTab } from "./HoldsTab";
+import { MaintenanceTab } from "./MaintenanceTab";
+import { ScheduleTab } from "./ScheduleTab";
+import { SettingsTab } from "./SettingsTab";
+import { SnapshotsTab } from "./SnapshotsTab";
+
+/** The request surveys all deployments, so it is made less often than that for this one. */
+const ALERTS_POLL_MS = 30_000;
+
+const TABS: { title: string; View: ComponentType; right?: Right }[] = [
+  { title: "Timeline", View: TimelineTab },
+  { title: "Browse", View: BrowseTab, right: "restore" },
+  { title: "Compare", View: CompareTab, right: "restore" },
+  { title: "Restore", View: RestoreTab, right: "restore" },
+  { title: "Rewind", View: RewindTab, right: "restore" },
+  { title: "Snapshots", View: SnapshotsTab },
+  { title: "Schedule", View: ScheduleTab },
+  { title: "Holds", View: HoldsTab },
+  { title: "Maintenance", View: MaintenanceTab },
+  { title: "Settings", View: SettingsTab },
+];
+
+export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
+  const current = TABS.find(({ title }) => title.toLowerCase() === tab);
+  return (
+    <Loaded from={usePoll(deploymentApi(name).show)}>
+      {(view) => (
+        <Screen
+          title={view.name}
+          badge={view.backup && <StateBadge state={view.backup.state} />}
+          about={`${view.kind} · ${hostsOf(view.uri)}`}
+        >
+          {view.backup?.troubles.map(({ state, reason }, index) => (
+            <Notice key={index} tone={toneOf(state)}>
+              {reason}
+            </Notice>
+          ))}
+          <OtherAlerts name={view.name} />
+          <nav class="tabs" aria-label="Deployment">
+            {TABS.filter(({ right }) => may(right)).map(({ title }) => (
+              <a
+                key={title}
+                href={deploymentLink(name, title.toLowerCase())}
+                aria-current={title === current?.title && "page"}
+              >
+                {title}
+              </a>
+            ))}
+          </nav>
+          <DeploymentContext.Provider value={view}>
+            {current ? (
+              <Requires right={current.right}>
+                <current.View key={route.value.address} />
+              </Requires>
+            ) : (
+              <p class="empty">This page does not exist.</p>
+            )}
+          </DeploymentContext.Provider>
+        </Screen>
+      )}
+    </Loaded>
+  );
+}
+
+/** Alerts that the state does not show, such as a loss of data at a source that is protected. */
+function OtherAlerts({ name }: { name: string }) {
+  const { data = [] } = usePoll(service.alerts, null, ALERTS_POLL_MS);
+  const open = data.filter(
+    ({ subject, state, ended, acknowledged }) =>
+      subject.split("/")[0] === name && !state && !ended && acknowledged === null,
+  );
+  return <Remarks of={open.map(({ text }) => text)} />;
+}

@@ -1,0 +1,134 @@
+import { useState } from "preact/hooks";
+import type { Rewrapped, SourceChanged } from "../../generated/api";
+import { useDeployment } from "../state/deployment";
+import { useLoad } from "../state/requests";
+import { may } from "../state/session";
+import { ActionButton, DialogButton } from "../ui/actions";
+import { Choice, Field, TypeToConfirm } from "../ui/fields";
+import { Card, Facts } from "../ui/layout";
+import { Loaded, Notice, Remarks } from "../ui/status";
+import { UserText } from "../ui/text";
+import { Losses } from "./Losses";
+
+export function SettingsTab() {
+  return (
+    <>
+      <Source />
+      <Encryption />
+      {may("operate") && <Lifecycle />}
+    </>
+  );
+}
+
+function Source() {
+  const { api, view } = useDeployment();
+  const [changed, setChanged] = useState<SourceChanged>();
+  const change = (
+    <DialogButton
+      label="Change source"
+      right="operate"
+      onSubmit={(values) =>
+        api.changeSource({ uri: values.text("uri"), new_source: values.checked("new") }).then(setChanged)
+      }
+    >
+      <Field
+        label="Connection string"
+        name="uri"
+        required
+        placeholder={view.uri}
+        hint="An agent tries it before it is saved."
+      />
+      <Choice label="This may be a different source" name="new" hint="If it is, a new initial sync begins." />
+    </DialogButton>
+  );
+  return (
+    <Card title="Source" actions={change}>
+      <Facts of={{ "Connection string": <UserText>{view.uri}</UserText>, Kind: view.kind }} />
+      <Notice tone="good">
+        {changed && `The connection string is saved.${changed.resync ? " A new initial sync begins." : ""}`}
+      </Notice>
+      <Notice tone="warning">{changed?.untried && `It was not tried: ${changed.untried}`}</Notice>
+      <Remarks of={view.notes} />
+    </Card>
+  );
+}
+
+function Encryption() {
+  const { api, view } = useDeployment();
+  const [result, setResult] = useState<Rewrapped>();
+  if (!view.encryption)
+    return (
+      <Card title="Encryption" about="The stored data is not encrypted. This is chosen when a deployment is added." />
+    );
+  return (
+    <Card
+      title="Encryption"
+      actions={
+        <ActionButton
+          label="Rotate to the current master key"
+          right="operate"
+          action={() => api.rewrap().then(setResult)}
+        />
+      }
+    >
+      <Facts of={{ "Data key": view.encryption.data_key, "Master key": view.encryption.master_key }} />
+      <Notice tone="good">
+        {result && `The data key is ${result.changed ? "now" : "already"} encrypted with ${result.master_key}.`}
+      </Notice>
+    </Card>
+  );
+}
+
+function Lifecycle() {
+  const { api, name, view } = useDeployment();
+  const stop = (
+    <DialogButton label="Stop backup" right="operate" danger onSubmit={api.stop}>
+      <p>Changes of {name} will not be backed up until you start the backup again.</p>
+    </DialogButton>
+  );
+  const start = <ActionButton label="Start backup" right="operate" primary action={api.restart} />;
+  const resync = (
+    <DialogButton label="Resync" right="operate" danger onSubmit={api.resync}>
+      <p>The whole source will be read again. Until that is done, nothing newer than now can be restored.</p>
+      <TypeToConfirm text={name} />
+    </DialogButton>
+  );
+  const remove = (
+    <DialogButton
+      label="Remove deployment"
+      right="operate"
+      danger
+      onSubmit={() => api.remove().then(() => location.assign("#/"))}
+    >
+      <p>{name} and every snapshot of it will be removed permanently.</p>
+      <RemovalLosses />
+      <TypeToConfirm text={name} />
+    </DialogButton>
+  );
+  return (
+    <>
+      <Card
+        title="Backup"
+        about="A stopped backup keeps its snapshots."
+        actions={view.state === "active" ? stop : start}
+      />
+      <Card title="New initial sync" about="What can be restored now stays restorable." actions={resync} />
+      <Card
+        title="Removal"
+        about="This deletes all backups of the deployment. The source is not touched."
+        actions={remove}
+      />
+    </>
+  );
+}
+
+function RemovalLosses() {
+  const { api } = useDeployment();
+  return (
+    <Loaded from={useLoad(api.timeline)}>
+      {(timeline) =>
+        timeline.ranges.length > 0 && <Losses timeline={timeline} going={timeline.snapshots.map(({ id }) => id)} />
+      }
+    </Loaded>
+  );
+}

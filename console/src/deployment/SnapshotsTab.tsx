@@ -1,0 +1,163 @@
+import { useState } from "preact/hooks";
+import type { SnapshotView, Timeline } from "../../generated/api";
+import { formatBytes, formatTime, formatZoned } from "../model/format";
+import { parseTime } from "../model/instant";
+import { isLastSound } from "../model/losses";
+import { useDeployment } from "../state/deployment";
+import { timeZone } from "../state/preferences";
+import { usePoll } from "../state/requests";
+import { deploymentLink } from "../state/route";
+import { may } from "../state/session";
+import { ActionButton, DialogButton } from "../ui/actions";
+import type { FormValues } from "../ui/Form";
+import { Choice, Field, TypeToConfirm } from "../ui/fields";
+import { Card } from "../ui/layout";
+import { Table } from "../ui/lists";
+import { Badge, Loaded } from "../ui/status";
+import { Detailed, Time } from "../ui/text";
+import { Calendar, dayOf } from "./Calendar";
+import { Losses } from "./Losses";
+
+const REASONS: Record<string, string> = { schedule: "scheduled", demand: "on demand", sync: "initial sync" };
+
+/** Names the tier of a snapshot that has not expired yet, as the command line does. */
+function retentionText(reason: string, { tiers }: SnapshotView) {
+  const tier = tiers.at(-1)?.replace("base", "all");
+  return tier && reason === "its date has not come" ? `retention: ${tier}` : reason;
+}
+
+export function SnapshotsTab() {
+  const { api, showsAll } = useDeployment();
+  // The day that is chosen in the calendar. The list has none.
+  const [day, setDay] = useState<string>();
+  const actions = (
+    <>
+      <fieldset class="segments" aria-label="View">
+        <button type="button" aria-pressed={!day} onClick={() => setDay(undefined)}>
+          List
+        </button>
+        <button
+          type="button"
+          aria-pressed={Boolean(day)}
+          onClick={() => setDay(formatTime(Date.now(), timeZone.value).slice(0, 10))}
+        >
+          Calendar
+        </button>
+      </fieldset>
+      <ActionButton label="Take snapshot" right="operate" primary action={api.takeSnapshot} />
+    </>
+  );
+  return (
+    <Card
+      title="Snapshots"
+      about="Snapshots have their unchanged data in common, so each adds only what is new."
+      actions={actions}
+    >
+      <Loaded from={usePoll(api.timeline)}>
+        {(timeline) => (
+          <>
+            {day && <Calendar snapshots={timeline.snapshots} day={day} onDay={setDay} />}
+            <Table
+              label="Snapshots"
+              rows={timeline.snapshots.filter((row) => !day || dayOf(row) === day).reverse()}
+              id={(row) => row.replica_set + row.id}
+              empty={day ? `There is no snapshot of ${day}.` : "There is no snapshot yet."}
+              columns={{
+                "Point in time": (row) => (
+                  <Detailed detail={row.id}>
+                    {row.complete ? <Time of={row.at} /> : <Badge tone="info">being taken</Badge>}{" "}
+                    {row.damaged && <Badge tone="bad">damaged</Badge>}
+                  </Detailed>
+                ),
+                Size: (row) =>
+                  row.complete ? (
+                    <Detailed detail={`${formatBytes(row.stored_bytes)} new`}>
+                      {formatBytes(row.logical_bytes)}
+                    </Detailed>
+                  ) : null,
+                Reason: (row) => (
+                  <Detailed detail={!showsAll(row) && `only ${row.replica_set}`}>
+                    {REASONS[row.reason] ?? row.reason}
+                  </Detailed>
+                ),
+                Expires: (row) => (
+                  <Detailed detail={row.kept_because.map((reason) => <p key={reason}>{retentionText(reason, row)}</p>)}>
+                    {row.keep ? "never (kept)" : <Time of={row.expires} />}
+                  </Detailed>
+                ),
+              }}
+              remark={(row) =>
+                row.damaged ??
+                row.possibly_inconsistent ??
+                row.waits_for ??
+                (row.differed_until &&
+                  "The backup differed from the source until a later repair, possibly in this snapshot too.")
+              }
+              actions={(row) => row.complete && <Actions snapshot={row} timeline={timeline} />}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Timeline }) {
+  const { api, name, showsAll } = useDeployment();
+  const { id, keep, expires, logical_bytes } = snapshot;
+  function setExpiry(values: FormValues) {
+    const expires_ms = parseTime(values.text("expires"), timeZone.value);
+    if (expires_ms <= Date.now()) throw new Error("This time is over. To remove the snapshot now, delete it.");
+    return api.changeSnapshot(id, { expires_ms });
+  }
+  return (
+    <>
+      {may("restore") && showsAll(snapshot) && (
+        <a class="button" href={deploymentLink(name, "restore", { at: id })}>
+          Restore
+        </a>
+      )}
+      <DialogButton
+        label={keep ? "Release" : "Keep"}
+        right="operate"
+        onSubmit={() => api.changeSnapshot(id, { keep: !keep })}
+      >
+        <p>
+          Snapshot {id}{" "}
+          {keep ? (
+            <>
+              will be deleted once its expiry has passed: <Time of={expires} />
+            </>
+          ) : (
+            "will stay until it is released, whatever its expiry"
+          )}
+          .
+        </p>
+      </DialogButton>
+      <DialogButton label="Expiry" title="Change the expiry" submit="Save" right="operate" onSubmit={setExpiry}>
+        <Field
+          label="Expires"
+          name="expires"
+          required
+          defaultValue={expires ? formatZoned(expires, timeZone.value) : ""}
+        />
+      </DialogButton>
+      <DialogButton
+        label="Delete"
+        title="Delete the snapshot"
+        right="operate"
+        danger
+        onSubmit={(values) => api.deleteSnapshot(id, values.checked("force"))}
+      >
+        <p>
+          Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted permanently.
+        </p>
+        <Losses timeline={timeline} going={[id]} />
+        {isLastSound(timeline.snapshots, id) && (
+          <Choice name="force" required label="Delete the last restorable point of this deployment" />
+        )}
+        <TypeToConfirm text={id} />
+      </DialogButton>
+    </>
+  );
+}

@@ -1,0 +1,63 @@
+// The command lines that do the same as a request.
+
+import type { Destination, DiffRequest, RestoreRequest, RewindRequest } from "../../generated/api";
+import { instantText } from "./instant";
+
+type Flags = Record<string, string | string[] | boolean | null | undefined>;
+
+function quoted(text: string) {
+  return /^[\w.,:/=@+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
+function command(verb: string, name: string, flags: Flags) {
+  const options = Object.entries(flags).flatMap(([flag, values]) =>
+    [values].flat().flatMap((value) => {
+      if (typeof value !== "string") return value ? `--${flag}` : [];
+      return `--${flag}${value.startsWith("-") ? "=" : " "}${quoted(value)}`;
+    }),
+  );
+  return ["headwater", verb, quoted(name), ...options].join(" ");
+}
+
+/** A connection string with a secret belongs neither on the screen nor into a shell's list of commands. */
+function targetFlags(to: Destination): Flags {
+  const hasSecret = (uri: string) => /@|password|secret|token/i.test(uri);
+  if (to === "archive") return { "to-archive": "dump.archive" };
+  if ("uri" in to) return hasSecret(to.uri) ? { "to-uri-file": "target.uri" } : { "to-uri": to.uri };
+  const targets = Object.entries(to.cluster).map(([member, uri]) => `${member}=${uri}`);
+  return targets.some(hasSecret) ? { "to-cluster-file": "target.uri" } : { "to-cluster": targets };
+}
+
+export function restoreCommand(name: string, request: RestoreRequest) {
+  return command("restore", request.replica_set ? `${name}/${request.replica_set}` : name, {
+    at: instantText(request.at),
+    "ns-include": request.include,
+    "ns-exclude": request.exclude,
+    "ns-rename": request.rename?.map(({ from, to }) => `${from}=${to}`),
+    "with-users": request.with_users && !request.all_users,
+    "all-users": request.all_users,
+    "no-expiry": request.no_expiry,
+    drop: request.drop,
+    "allow-older-target": request.allow_older_target,
+    ...targetFlags(request.to),
+  });
+}
+
+export function rewindCommand(name: string, request: RewindRequest) {
+  return command("rewind", name, {
+    ns: request.namespace,
+    to: instantText(request.to),
+    only: request.only?.map((operation) => operation.replace(/e?$/, "ed")),
+    "keep-newer": request.keep_newer && instantText(request.keep_newer),
+    ...targetFlags({ uri: request.uri }),
+  });
+}
+
+export function diffCommand(name: string, { from, to, to_source, namespaces }: DiffRequest) {
+  return command("diff", name, { from: instantText(from), to: to_source ? "source" : instantText(to), ns: namespaces });
+}
+
+/** The hosts in a connection string. */
+export function hostsOf(uri: string) {
+  return uri.match(/:\/\/(?:[^/]*@)?([^/?]*)/)?.[1] ?? "";
+}

@@ -1,0 +1,63 @@
+// Numbers and times as text.
+
+import type { Position, StorageView } from "../../generated/api";
+
+export type Zone = "local" | "utc";
+/** Milliseconds since 1970, RFC 3339, or an oplog position. */
+export type Moment = number | string | Position;
+
+export function toMs(moment: Moment) {
+  return typeof moment === "object" ? moment.t * 1000 : new Date(moment).getTime();
+}
+
+export function offsetMs(ms: number, zone: Zone) {
+  return zone === "utc" ? 0 : new Date(ms).getTimezoneOffset() * -60_000;
+}
+
+/** `2026-11-22 10:33:11` */
+export function formatTime(moment: Moment, zone: Zone) {
+  const ms = toMs(moment);
+  return new Date(ms + offsetMs(ms, zone)).toISOString().slice(0, -5).replace("T", " ");
+}
+
+/** `2026-11-22 10:33:11 +01:00`, which means the same everywhere. */
+export function formatZoned(moment: Moment, zone: Zone) {
+  const offset = offsetMs(toMs(moment), zone);
+  const hours = new Date(Math.abs(offset)).toISOString().slice(11, 16);
+  return `${formatTime(moment, zone)} ${offset === 0 ? "UTC" : (offset < 0 ? "-" : "+") + hours}`;
+}
+
+export function formatCount(count: number) {
+  return count.toLocaleString("en-US");
+}
+
+export function counted(count: number, noun: string) {
+  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+export function formatBytes(bytes: number) {
+  if (bytes < 1024) return `${bytes} B`;
+  const power = Math.floor(Math.log2(bytes) / 10);
+  return `${(bytes / 1024 ** power).toFixed(1)} ${"KMGTPE"[power - 1]}iB`;
+}
+
+export function formatSpan(seconds: number) {
+  if (seconds < 120) return `${Math.round(seconds)} s`;
+  if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)} min`;
+  if (seconds < 2 * 86_400) return `${Math.floor(seconds / 3600)} h`;
+  return `${Math.floor(seconds / 86_400)} days`;
+}
+
+export function formatSpace(storage: StorageView | null) {
+  return storage ? formatBytes(storage.blocks_bytes + storage.oplog_bytes) : "–";
+}
+
+export function formatGrowth(storage: StorageView | null) {
+  const bytes = storage?.new_bytes_per_day;
+  return bytes == null ? "growth not known yet" : `+${formatBytes(bytes)} a day`;
+}
+
+/** `no agent` for `no_agent` */
+export function spaced(name: string) {
+  return name.replaceAll("_", " ");
+}

@@ -1,0 +1,34 @@
+// What a deletion of snapshots makes impossible to restore, by the rules of `headwater snapshot delete`.
+
+import type { Position, SnapshotView, Timeline, TimelineRange } from "../../generated/api";
+import { comparePositions } from "./instant";
+
+/**
+ * Every instant of a range needs a snapshot at or before it, and no snapshot before a repair gives an instant after
+ * it. A lost range ends at the next snapshot that stays.
+ */
+export function lostRanges(timeline: Timeline, going: string[]): TimelineRange[] {
+  return timeline.ranges.flatMap((whole) => {
+    const { replica_set, incarnation, range } = whole;
+    const starts = [range.from];
+    const staying: Position[] = [];
+    for (const { at, ...snapshot } of timeline.snapshots) {
+      const isOwn = snapshot.replica_set === replica_set && snapshot.incarnation === incarnation;
+      if (!at || !snapshot.complete || !(isOwn || snapshot.members.includes(replica_set))) continue;
+      if (comparePositions(at, range.from) < 0 || comparePositions(at, range.to) > 0) continue;
+      if (!going.includes(snapshot.id)) staying.push(at);
+      else if (snapshot.reason === "repair") starts.push(at);
+    }
+    staying.sort(comparePositions);
+    const lost = starts.flatMap((from) => {
+      const next = staying.find((at) => comparePositions(at, from) >= 0);
+      return next && comparePositions(next, from) === 0 ? [] : { ...whole, range: { from, to: next ?? range.to } };
+    });
+    return lost.filter((one, index) => one.range.to !== lost[index - 1]?.range.to);
+  });
+}
+
+export function isLastSound(snapshots: SnapshotView[], id: string) {
+  const sound = snapshots.filter((snapshot) => snapshot.complete && !snapshot.damaged);
+  return sound.length > 0 && sound.every((snapshot) => snapshot.id === id);
+}

@@ -1,0 +1,99 @@
+import { useState } from "preact/hooks";
+import type { AlertView, ChannelTest } from "../../generated/api";
+import { service } from "../api/service";
+import { spaced } from "../model/format";
+import { usePoll } from "../state/requests";
+import { ActionButton, Dialog, DialogButton } from "../ui/actions";
+import { Field } from "../ui/fields";
+import { Card, Screen } from "../ui/layout";
+import { Table } from "../ui/lists";
+import { Badge, Loaded, Notice } from "../ui/status";
+import { Detailed, Message, Time, UserText } from "../ui/text";
+
+export function AlertsPage() {
+  return (
+    <Screen title="Alerts" about="An alert ends by itself when its cause is gone." actions={<TestButton />}>
+      <Loaded from={usePoll(service.alerts)}>
+        {(alerts) => (
+          <>
+            <Alerts title="Open" empty="No alert is open." alerts={alerts.filter((alert) => !alert.ended)} />
+            <Alerts title="Ended" empty="No alert has ended yet." alerts={alerts.filter((alert) => alert.ended)} />
+          </>
+        )}
+      </Loaded>
+    </Screen>
+  );
+}
+
+function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts: AlertView[] }) {
+  return (
+    <Card title={title}>
+      <Table
+        label={`${title} alerts`}
+        rows={alerts}
+        id={(alert) => alert.id + (alert.ended ?? "")}
+        empty={empty}
+        columns={{
+          Subject: (alert) => <span class="name">{alert.subject}</span>,
+          Kind: (alert) => spaced(alert.kind),
+          Began: (alert) => <Time of={alert.begun} />,
+          State: (alert) => (
+            <Detailed detail={<UserText>{alert.acknowledged ?? ""}</UserText>}>{state(alert)}</Detailed>
+          ),
+        }}
+        remark={({ text, untold }) => (untold ? `${text}\nThe notification was not delivered: ${untold}` : text)}
+        actions={({ id, text, ended, acknowledged }) =>
+          !ended && (
+            <DialogButton
+              label={acknowledged === null ? "Acknowledge" : "Change comment"}
+              right="operate"
+              onSubmit={(values) => service.acknowledge({ id, comment: values.text("comment") })}
+            >
+              <p>
+                <Message>{text}</Message>
+              </p>
+              <Field
+                label="Comment"
+                name="comment"
+                required
+                hint="Say what is being done. The alert stays open until its cause is gone."
+              />
+            </DialogButton>
+          )
+        }
+      />
+    </Card>
+  );
+}
+
+function state(alert: AlertView) {
+  if (alert.ended)
+    return (
+      <>
+        ended <Time of={alert.ended} />
+      </>
+    );
+  if (alert.acknowledged !== null) return <Badge tone="info">acknowledged</Badge>;
+  return alert.pending ? <Badge tone="warning">pending</Badge> : <Badge tone="bad">open</Badge>;
+}
+
+function TestButton() {
+  const [results, setResults] = useState<ChannelTest[]>();
+  return (
+    <>
+      <ActionButton
+        label="Send a test notification"
+        right="operate"
+        action={() => service.testChannels().then(setResults)}
+      />
+      {results && (
+        <Dialog title="Test notification" onClose={() => setResults(undefined)}>
+          {results.length === 0 && <p>The daemon’s settings name no channel.</p>}
+          {results.map(({ channel, error }) => (
+            <Notice key={channel} tone={error ? "bad" : "good"}>{`${channel}: ${error ?? "delivered"}`}</Notice>
+          ))}
+        </Dialog>
+      )}
+    </>
+  );
+}

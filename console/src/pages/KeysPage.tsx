@@ -1,0 +1,103 @@
+import { useState } from "preact/hooks";
+import type { CreatedKey, KeyRole } from "../../generated/api";
+import { service } from "../api/service";
+import { usePoll } from "../state/requests";
+import { caller } from "../state/session";
+import { DialogButton } from "../ui/actions";
+import { Copyable } from "../ui/Copyable";
+import type { FormValues } from "../ui/Form";
+import { Field, ListField, Select, TypeToConfirm } from "../ui/fields";
+import { Card, Screen } from "../ui/layout";
+import { Table } from "../ui/lists";
+import { Badge, Loaded, Notice } from "../ui/status";
+import { Detailed, Time } from "../ui/text";
+
+const ROLES: Record<KeyRole, string> = {
+  viewer: "Viewer: sees states, never the data",
+  operator: "Operator: changes backups, never sees the data",
+  restorer: "Restorer: browses, restores and rewinds",
+  admin: "Admin: everything, also keys and nodes",
+  agent: "Agent: sends backups",
+};
+
+export function KeysPage() {
+  const [created, setCreated] = useState<CreatedKey>();
+  return (
+    <Screen
+      title="API keys"
+      about="Each person and each agent should have a key of their own."
+      actions={<CreateButton onCreated={setCreated} />}
+    >
+      {created && (
+        <Card
+          title={`New key ${created.name}`}
+          actions={
+            <button type="button" onClick={() => setCreated(undefined)}>
+              Hide
+            </button>
+          }
+        >
+          <Notice tone="warning">Copy the key now. It cannot be shown again.</Notice>
+          <Copyable label="Secret" text={created.key} />
+        </Card>
+      )}
+      <Card title="Keys">
+        <Loaded from={usePoll(service.keys)}>
+          {(keys) => (
+            <Table
+              label="Keys"
+              rows={keys}
+              id={(key) => key.id}
+              empty="There are no keys."
+              columns={{
+                Name: (key) => (
+                  <Detailed detail={key.id}>
+                    <span class="name">{key.name}</span>
+                  </Detailed>
+                ),
+                Role: (key) => <Badge>{key.role}</Badge>,
+                Deployments: (key) => key.deployments.join(", ") || "all",
+                Created: (key) => <Time of={key.created} />,
+              }}
+              actions={({ name }) => (
+                <DialogButton
+                  label="Revoke"
+                  title={`Revoke ${name}`}
+                  right="administer"
+                  danger
+                  onSubmit={() => service.revokeKey(name)}
+                >
+                  <p>The key stops working at once.{name === caller.value?.name && " You are signed in with it."}</p>
+                  <TypeToConfirm text={name} />
+                </DialogButton>
+              )}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Screen>
+  );
+}
+
+function CreateButton({ onCreated }: { onCreated: (key: CreatedKey) => void }) {
+  const [role, setRole] = useState<KeyRole>("viewer");
+  const create = (values: FormValues) =>
+    service.createKey({ name: values.text("name"), role, deployments: values.list("deployments") }).then(onCreated);
+  return (
+    <DialogButton label="Create key" right="administer" primary onSubmit={create}>
+      <Field label="Name" name="name" required />
+      <Select label="Role" options={ROLES} value={role} onValue={setRole} />
+      {role !== "admin" && (
+        <ListField
+          label="Deployments"
+          name="deployments"
+          hint={
+            role === "agent"
+              ? "One in each line, and at least one."
+              : "One in each line. Without any, the key is for all."
+          }
+        />
+      )}
+    </DialogButton>
+  );
+}

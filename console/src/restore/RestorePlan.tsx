@@ -1,0 +1,55 @@
+import type { RestorePlanView } from "../../generated/api";
+import { counted, formatBytes, formatCount, formatSpan } from "../model/format";
+import { Facts } from "../ui/layout";
+import { Table } from "../ui/lists";
+import { Instant, Time, UserText } from "../ui/text";
+
+export function planBytes(plan: RestorePlanView) {
+  return plan.namespaces.reduce((sum, { bytes }) => sum + bytes, plan.bytes_left_out);
+}
+
+const list = (lines: string[]) => lines.length > 0 && <UserText>{lines.join("\n")}</UserText>;
+
+/** What `headwater restore --dry-run` prints. */
+export function RestorePlan({ plan }: { plan: RestorePlanView }) {
+  const bases = plan.base.split(", ").map((id) => (id === "waypoint" ? "internal snapshot" : `snapshot ${id}`));
+  return (
+    <>
+      <Facts
+        of={{
+          Source: plan.members.join(", ") || plan.replica_set,
+          "Point in time": <Instant at={{ position: plan.at }} />,
+          Base: (
+            <>
+              {bases.join(" and ")} of <Time of={plan.base_at} />
+            </>
+          ),
+          Oplog:
+            plan.oplog_slices > 0 && `${formatSpan(plan.at.t - plan.base_at.t)} (${formatBytes(plan.oplog_bytes)})`,
+          Target: <UserText>{plan.to}</UserText>,
+          Size: `${counted(plan.namespaces.length + plan.namespaces_left_out, "collection")}, about ${formatBytes(planBytes(plan))}`,
+          Accounts: list(plan.accounts),
+          Expires: list(plan.expiring),
+          Drops: list(plan.dropped),
+          Remarks: list(plan.notes),
+          Unchecked: list(plan.unchecked),
+        }}
+      />
+      <Table
+        label="Collections of the plan"
+        rows={plan.namespaces}
+        id={(row) => row.from}
+        empty="The plan lists no collection."
+        columns={{
+          Collection: (row) => <UserText>{row.from}</UserText>,
+          "Name at the target": (row) => <UserText>{row.to}</UserText>,
+          Documents: (row) => (row.is_estimate ? "about " : "") + formatCount(row.documents),
+          Size: (row) => formatBytes(row.bytes),
+        }}
+      />
+      {plan.namespaces_left_out > 0 && (
+        <p class="muted">The restore includes {counted(plan.namespaces_left_out, "further collection")}.</p>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,102 @@
+import { useState } from "preact/hooks";
+import type { RestorePlanView, RestoreRequest } from "../../generated/api";
+import { NamespacePicker } from "../browse/NamespacePicker";
+import { hostsOf, restoreCommand } from "../model/commands";
+import { counted, formatBytes } from "../model/format";
+import { useDeployment } from "../state/deployment";
+import { useLoad } from "../state/requests";
+import { route } from "../state/route";
+import { SameCommand } from "../ui/Copyable";
+import { DOWNLOAD_MAX_BYTES } from "../ui/download";
+import { Form, type FormValues } from "../ui/Form";
+import { Choice, ListField, Select, TypeToConfirm } from "../ui/fields";
+import { PAGE_ITEMS } from "../ui/lists";
+import { Loaded, Notice } from "../ui/status";
+import { planBytes, RestorePlan } from "./RestorePlan";
+import { RestoreTarget } from "./RestoreTarget";
+import { InstantStep, type StepProps, Wizard } from "./Wizard";
+
+type Props = StepProps<RestoreRequest>;
+
+export function RestoreTab() {
+  const initial: RestoreRequest = {
+    at: "latest",
+    include: route.value.query.getAll("ns"),
+    to: { uri: "" },
+  };
+  return (
+    <Wizard
+      title="Restore"
+      about="Writes whole collections with their indexes, as they were at a point in time."
+      initial={initial}
+      steps={{ When, What, Where: RestoreTarget, Review }}
+    />
+  );
+}
+
+function When({ request, next }: Props) {
+  return <InstantStep at={request.at} onNext={(at) => next({ at })} />;
+}
+
+function What({ request, next, back }: Props) {
+  const { isSharded, members } = useDeployment();
+  const [include, setInclude] = useState(request.include ?? []);
+  const [member, setMember] = useState(request.replica_set ?? "");
+  const parts = Object.fromEntries([["", "The whole cluster"], ...members.map((name) => [name, `Only ${name}`])]);
+  const submit = (values: FormValues) =>
+    next({
+      include,
+      replica_set: member || null,
+      exclude: values.list("exclude"),
+      with_users: values.checked("users") || values.checked("allUsers"),
+      all_users: values.checked("allUsers"),
+    });
+  return (
+    <Form submit="Next" buttons={back} onSubmit={submit}>
+      {isSharded && <Select<string> label="Replica sets" options={parts} value={member} onValue={setMember} />}
+      <NamespacePicker at={request.at} member={member || undefined} chosen={include} onChosen={setInclude} />
+      <ListField
+        label="Leave out (optional)"
+        name="exclude"
+        initial={request.exclude}
+        hint="One name or pattern in each line, such as shop.logs or cache.*"
+      />
+      <Choice label="Restore the users and roles of these databases" name="users" defaultChecked={request.with_users} />
+      <Choice label="Restore all users and roles" name="allUsers" defaultChecked={request.all_users} />
+    </Form>
+  );
+}
+
+function Review({ request, back }: Props) {
+  const { api, name } = useDeployment();
+  const loading = useLoad((abort) => api.plan({ ...request, limit: PAGE_ITEMS }, abort));
+  // With the same token, a second click after a lost answer starts no second restore.
+  const [token] = useState(() => Math.floor(Math.random() * Number.MAX_SAFE_INTEGER));
+  async function start(plan: RestorePlanView) {
+    if (request.to === "archive" && planBytes(plan) > DOWNLOAD_MAX_BYTES) {
+      throw new Error(`The console downloads at most ${formatBytes(DOWNLOAD_MAX_BYTES)}. Use the command above.`);
+    }
+    const { id } = await api.restore({ ...request, token });
+    location.assign(`#/restores/${id}`);
+  }
+  return (
+    <>
+      <Loaded from={loading}>
+        {(plan) => (
+          <Form submit="Start restore" danger={plan.dropped.length > 0} buttons={back} onSubmit={() => start(plan)}>
+            <RestorePlan plan={plan} />
+            <SameCommand text={restoreCommand(name, request)} />
+            <Notice tone="warning">
+              {plan.unreachable && `${plan.unreachable}; the restore begins when it answers.`}
+            </Notice>
+            <Notice tone="warning">
+              {plan.dropped.length > 0 && `This drops ${counted(plan.dropped.length, "collection")} at the target.`}
+            </Notice>
+            {request.to !== "archive" && <TypeToConfirm text={("uri" in request.to && hostsOf(plan.to)) || name} />}
+          </Form>
+        )}
+      </Loaded>
+      {!loading.data && <div class="row buttons">{back}</div>}
+    </>
+  );
+}

@@ -1,0 +1,49 @@
+import type { RestoreState, RestoreView } from "../../generated/api";
+import { service } from "../api/service";
+import { formatBytes } from "../model/format";
+import { usePoll } from "../state/requests";
+import { Card, Screen } from "../ui/layout";
+import { Table } from "../ui/lists";
+import { Badge, Loaded, type Tone } from "../ui/status";
+import { Detailed, Time, UserText } from "../ui/text";
+
+const TONES: Partial<Record<RestoreState, Tone>> = { running: "info", finished: "good", failed: "bad" };
+
+export function RestoreBadge({ restore: { state, left_out } }: { restore: RestoreView }) {
+  if (state === "finished" && left_out.length > 0) return <Badge tone="warning">finished in part</Badge>;
+  return <Badge tone={TONES[state]}>{state}</Badge>;
+}
+
+export function RestoresPage() {
+  return (
+    <Screen title="Restores" about="A restore to a server continues when you close this page.">
+      <Card title="Newest restores">
+        <Loaded from={usePoll(service.restores)}>
+          {(restores) => (
+            <Table
+              label="Restores"
+              rows={restores}
+              id={(restore) => restore.id}
+              remark={(restore) => restore.error}
+              empty="Nothing was restored yet. To start a restore, open a deployment."
+              columns={{
+                Restore: ({ id, plan }) => (
+                  <Detailed detail={plan.replica_set}>
+                    <a class="name" href={`#/restores/${id}`}>
+                      Restore {id}
+                    </a>
+                  </Detailed>
+                ),
+                State: (restore) => <RestoreBadge restore={restore} />,
+                "Point in time": ({ plan }) => <Time of={plan.at} />,
+                Target: ({ plan }) => <UserText>{plan.to}</UserText>,
+                Written: (restore) => formatBytes(restore.bytes_done),
+                Started: (restore) => <Time of={restore.created} />,
+              }}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Screen>
+  );
+}

@@ -1,0 +1,32 @@
+// The deployment that a page is about.
+
+import { createContext } from "preact";
+import { useContext } from "preact/hooks";
+import type { At, DeploymentView, SnapshotView } from "../../generated/api";
+import { deploymentApi } from "../api/deployment";
+import { parseInstant } from "../model/instant";
+import { timeZone } from "./preferences";
+
+export const DeploymentContext = createContext<DeploymentView | undefined>(undefined);
+
+export function useDeployment() {
+  const view = useContext(DeploymentContext);
+  if (!view) throw new Error("this component belongs into the page of a deployment");
+  const api = deploymentApi(view.name);
+  const isSharded = view.kind === "sharded cluster";
+  return {
+    view,
+    api,
+    name: view.name,
+    isSharded,
+    /** The initial sync of a sharded cluster leaves snapshots of single members. */
+    showsAll: (snapshot: SnapshotView) => !isSharded || snapshot.members.length > 0,
+    members: view.replica_sets.map((set) => set.name.slice(view.name.length + 1)),
+    /** Checks that a typed instant can be restored. The result does not move, as `latest` and `-15m` do. */
+    async pin(text: string, abort?: AbortSignal): Promise<At> {
+      const at = parseInstant(text, timeZone.value);
+      const found = await api.namespaces({ at, limit: 0 }, abort);
+      return at === "latest" ? { position: found.at } : at;
+    },
+  };
+}

@@ -1,0 +1,51 @@
+import type { ComponentChildren } from "preact";
+import { useAction } from "../state/requests";
+import { Notice } from "./status";
+
+function valuesOf(form: HTMLFormElement) {
+  const data = new FormData(form);
+  const text = (name: string) => String(data.get(name) ?? "").trim();
+  return {
+    text,
+    checked: (name: string) => data.has(name),
+    list: (name: string) =>
+      text(name)
+        .split(/\s*\n\s*/)
+        .filter(Boolean),
+  };
+}
+
+export type FormValues = ReturnType<typeof valuesOf>;
+
+export interface FormProps {
+  /** The label of the button that sends the form. */
+  submit: string;
+  /** An error that this throws is shown above the buttons. */
+  onSubmit: (values: FormValues) => unknown;
+  danger?: boolean;
+  /** Further buttons. */
+  buttons?: ComponentChildren;
+  children?: ComponentChildren;
+}
+
+export function Form({ submit, onSubmit, danger, buttons, children }: FormProps) {
+  const { busy, error, run } = useAction();
+  return (
+    <form
+      class="stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        run(() => onSubmit(valuesOf(event.currentTarget)));
+      }}
+    >
+      {children}
+      <Notice tone="bad">{error}</Notice>
+      <div class="row buttons">
+        {buttons}
+        <button type="submit" class={danger ? "primary danger" : "primary"} aria-busy={busy}>
+          {submit}
+        </button>
+      </div>
+    </form>
+  );
+}

@@ -1,0 +1,110 @@
+// Buttons that change something. They appear only if the key has the right.
+
+import { X } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useAction } from "../state/requests";
+import { caller, may, type Right } from "../state/session";
+import { Form, type FormProps, type FormValues } from "./Form";
+import { Notice } from "./status";
+
+interface DialogProps {
+  title: string;
+  onClose: () => void;
+  children: ComponentChildren;
+}
+
+/** The browser keeps the focus inside, closes it on Escape, and returns the focus afterwards. */
+export function Dialog({ title, onClose, children }: DialogProps) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const element = dialog.current;
+    element?.showModal();
+    element?.querySelector<HTMLElement>("input, select, textarea")?.focus();
+    return () => element?.close();
+  }, []);
+  return (
+    <dialog ref={dialog} aria-label={title} onClose={onClose}>
+      <div class="stack">
+        <div class="heading">
+          <h2>{title}</h2>
+          <button type="button" class="icon" aria-label="Close" onClick={onClose}>
+            <X />
+          </button>
+        </div>
+        {children}
+      </div>
+    </dialog>
+  );
+}
+
+interface ButtonProps {
+  label: string;
+  right: Right;
+  primary?: boolean;
+}
+
+/** Asks in a dialog first. */
+export function DialogButton({
+  label,
+  right,
+  primary,
+  title = label,
+  submit = label,
+  onSubmit,
+  danger,
+  children,
+}: ButtonProps & Omit<FormProps, "submit" | "buttons"> & { title?: string; submit?: string }) {
+  const [isOpen, setOpen] = useState(false);
+  const close = () => setOpen(false);
+  async function send(values: FormValues) {
+    await onSubmit(values);
+    close();
+  }
+  if (!may(right)) return null;
+  return (
+    <>
+      <button
+        type="button"
+        class={primary ? "primary" : danger ? "danger" : ""}
+        aria-haspopup="dialog"
+        onClick={() => setOpen(true)}
+      >
+        {label}
+      </button>
+      {isOpen && (
+        <Dialog title={title} onClose={close}>
+          <Form submit={submit} danger={danger} onSubmit={send}>
+            {children}
+          </Form>
+        </Dialog>
+      )}
+    </>
+  );
+}
+
+/** Acts at once. */
+export function ActionButton({ label, right, primary, action }: ButtonProps & { action: () => unknown }) {
+  const { busy, error, run } = useAction();
+  if (!may(right)) return null;
+  return (
+    <>
+      <button type="button" class={primary ? "primary" : ""} aria-busy={busy} onClick={() => run(action)}>
+        {label}
+      </button>
+      {error && (
+        <Dialog title={label} onClose={() => run(() => {})}>
+          <Notice tone="bad">{error}</Notice>
+        </Dialog>
+      )}
+    </>
+  );
+}
+
+/** Guards a whole page, which a link from a colleague can lead to. */
+export function Requires({ right, children }: { right?: Right; children: ComponentChildren }) {
+  if (may(right)) return <>{children}</>;
+  return (
+    <Notice tone="info">{`This page needs the right to ${right}, which the role ${caller.value?.role} lacks. Ask an administrator for another key.`}</Notice>
+  );
+}

@@ -1,0 +1,63 @@
+// Text from users and daemons. It is isolated, so that right-to-left text cannot reorder what stands beside it.
+
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { At } from "../../generated/api";
+import { counted, formatTime, formatZoned, type Moment, toMs } from "../model/format";
+import { instantText, positionText } from "../model/instant";
+import { timeZone } from "../state/preferences";
+
+/** More than the longest namespace, so that no name of a collection is ever shortened. */
+const SHOWN_CHARACTERS = 300;
+
+export function UserText({ children: text }: { children: string }) {
+  const [isWhole, setWhole] = useState(false);
+  if (text.length <= SHOWN_CHARACTERS) return <bdi>{text}</bdi>;
+  return (
+    <>
+      <bdi>{isWhole ? text : `${text.slice(0, SHOWN_CHARACTERS)}…`}</bdi>{" "}
+      <button type="button" class="link" onClick={() => setWhole(!isWhole)}>
+        {isWhole ? "Show less" : `Show all ${counted(text.length, "character")}`}
+      </button>
+    </>
+  );
+}
+
+/** A message of a daemon, which has commands in backquotes. */
+export function Message({ children: text }: { children: string }) {
+  return (
+    <bdi dir="ltr">
+      {text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+    </bdi>
+  );
+}
+
+export function Time({ of }: { of: Moment | null | undefined }) {
+  if (of == null) return <>–</>;
+  const title = `${formatZoned(of, "local")}\n${formatZoned(of, "utc")}`;
+  return (
+    <time dateTime={new Date(toMs(of)).toISOString()} title={title}>
+      {formatTime(of, timeZone.value)}
+    </time>
+  );
+}
+
+export function Instant({ at }: { at: At }) {
+  if (at === "latest" || "snapshot" in at) return <>{instantText(at)}</>;
+  if ("wall_clock" in at) return <>{formatZoned(at.wall_clock, timeZone.value)}</>;
+  return (
+    <>
+      {formatZoned(at.position, timeZone.value)} <span class="muted">({positionText(at.position)})</span>
+    </>
+  );
+}
+
+/** A value with a second, quieter line. */
+export function Detailed({ children, detail }: { children: ComponentChildren; detail: ComponentChildren }) {
+  return (
+    <>
+      {children}
+      <small>{detail}</small>
+    </>
+  );
+}
