@@ -15,21 +15,26 @@ pub struct Step<'a> {
 
 /// Runs `cargo` with these arguments in the workspace.
 pub fn cargo<'a>(arguments: &[&'a str]) -> Step<'a> {
+    program(cargo_program(), arguments)
+}
+
+/// Runs a program of this workspace that is already built.
+pub fn built<'a>(profile: &str, name: &str, arguments: &[&'a str]) -> Step<'a> {
+    program(target().join(profile).join(name), arguments)
+}
+
+/// Runs any program in the workspace.
+pub fn program<'a>(program: impl Into<PathBuf>, arguments: &[&'a str]) -> Step<'a> {
     Step {
-        program: cargo_program(),
+        program: program.into(),
         arguments: arguments.to_vec(),
         variables: Vec::new(),
     }
 }
 
-/// Runs a program of this workspace that is already built.
-pub fn built<'a>(profile: &str, name: &str, arguments: &[&'a str]) -> Step<'a> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from);
-    Step {
-        program: target.join(profile).join(name),
-        arguments: arguments.to_vec(),
-        variables: Vec::new(),
-    }
+/// The folder into which cargo builds.
+pub fn target() -> PathBuf {
+    workspace().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// The folder of the workspace.

@@ -2,6 +2,7 @@
 
 mod api;
 mod chores;
+mod console;
 mod demo;
 mod fixtures;
 mod named;
@@ -48,6 +49,11 @@ enum Chore {
     },
     /// Writes the documentation of the HTTP API from its endpoints and types.
     Api,
+    /// Builds, checks or tests the console; needs Node with npm.
+    #[command(subcommand)]
+    Console(console::Chore),
+    /// Takes screenshots of every page of the console, light and dark, wide and narrow; needs Node and Chromium.
+    Screenshots,
     /// Shows a backup and a restore on a real replica set.
     Demo,
     /// Creates the files in `tests/fixtures` again: builds release 0.1.0 and lets it write them, which takes a quarter of an
@@ -215,6 +221,8 @@ fn main() -> Result<()> {
         Chore::Sim { seeds, hours } => sim(seeds, hours),
         Chore::Fixtures { ask_again, names } => fixtures::make(ask_again, &names),
         Chore::Api => api::write(),
+        Chore::Console(chore) => console::run(chore),
+        Chore::Screenshots => console::screenshots(),
         Chore::Demo => demo::run(),
         Chore::Bench { scale, dev } => bench(scale, dev),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),

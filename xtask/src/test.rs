@@ -5,7 +5,7 @@ use xtask::{azure_double, builds, mongod, s3_double, tools};
 
 use crate::chores::{cargo, has};
 
-/// Installs mongods, builds the program, and runs the tests of all crates and those in the documentation.
+/// Installs mongods, builds the program, and runs the tests of all crates, of the documentation and of the console.
 ///
 /// `matrix` adds every known version of mongod for the tests that are meant for all of them, the tests that need the genuine
 /// mongorestore, the emulator of Azure or the binary of release 0.1.0, and the long variants of others.
@@ -56,5 +56,7 @@ pub fn run(matrix: bool) -> Result<()> {
     };
     tests.run()?;
     crate::api::schemas().run()?;
-    cargo(&["test", "--workspace", "--doc"]).run()
+    cargo(&["test", "--workspace", "--doc"]).run()?;
+    // Last, so that a warning about skipped tests stays on the screen.
+    crate::console::test(matrix)
 }

@@ -10,6 +10,7 @@ pub fn run() -> Result<()> {
     // Like every command below, this one selects the workspace: with another choice of packages, cargo would compile
     // dependencies again.
     cargo(&["test", "--workspace", "--test", "tidy"]).run()?;
+    crate::console::check()?;
     cargo(&["clippy", "--workspace", "--all-targets", "--", "--deny", "warnings"]).run()?;
     cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"])
         // This variable replaces the flags of `.cargo/config.toml`, so they are repeated. Links to private items work, since

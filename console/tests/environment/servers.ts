@@ -1,0 +1,134 @@
+// A real mongod, daemon and agent, in a temporary folder.
+
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import { MongoClient } from "mongodb";
+import type { CreatedKey, DeploymentView, KeyRole, Position } from "../../generated/api";
+import { comparePositions, positionText } from "../../src/model/instant";
+
+/** Only a hang takes this long, also on a loaded machine. */
+export const PATIENCE_MS = 120_000;
+
+/** Repeats `attempt` until it gives something. Errors count as not yet. */
+export async function eventually<T>(what: string, attempt: () => Promise<T>) {
+  let cause: unknown;
+  for (const deadline = Date.now() + PATIENCE_MS; Date.now() < deadline; await sleep(100)) {
+    try {
+      const result = await attempt();
+      if (result) return result;
+    } catch (error) {
+      cause = error;
+    }
+  }
+  throw new Error(`waited in vain for ${what}`, { cause });
+}
+
+function variable(name: string) {
+  const value = process.env[name];
+  if (!value) throw new Error(`${name} is not set; run this by \`cargo xtask console test\``);
+  return value;
+}
+
+async function freePort() {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return port;
+}
+
+export class Servers {
+  private readonly folder = mkdtempSync(join(tmpdir(), "headwater-console-"));
+  private readonly headwater = variable("HEADWATER_BIN");
+  private readonly children: ChildProcess[] = [];
+  private readonly clients: MongoClient[] = [];
+  url = "";
+
+  constructor() {
+    process.on("exit", () => this.kill());
+  }
+
+  get adminKey() {
+    return readFileSync(join(this.folder, "node/admin.key"), "utf8").trim();
+  }
+
+  async startMongod(replicaSet?: string) {
+    const port = String(await freePort());
+    mkdirSync(join(this.folder, port));
+    const flags = ["--port", port, "--dbpath", port, "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"];
+    if (replicaSet) flags.push("--replSet", replicaSet, "--setParameter=periodicNoopIntervalSecs=1");
+    this.spawn(variable("HEADWATER_TEST_MONGOD"), flags, { LD_LIBRARY_PATH: process.env.HEADWATER_TEST_LIBRARIES });
+    const host = `127.0.0.1:${port}`;
+    const client = new MongoClient(`mongodb://${host}/?directConnection=true`, {
+      serverSelectionTimeoutMS: PATIENCE_MS,
+    });
+    this.clients.push(client);
+    const admin = client.db("admin");
+    if (replicaSet) await admin.command({ replSetInitiate: { _id: replicaSet, members: [{ _id: 0, host }] } });
+    await eventually("a primary", async () => (await admin.command({ hello: 1 })).isWritablePrimary);
+    return { client, host, uri: `mongodb://${host}/${replicaSet ? `?replicaSet=${replicaSet}` : ""}` };
+  }
+
+  async startDaemon() {
+    const address = `127.0.0.1:${await freePort()}`;
+    this.url = `http://${address}`;
+    this.spawn(this.headwater, ["daemon", "--dir", "node", "--listen", address]);
+    await eventually("the daemon", () => this.call("GET", "status"));
+  }
+
+  async startAgent(deployments: string[]) {
+    writeFileSync(join(this.folder, "agent.key"), await this.createKey("agent", "agent", deployments), { mode: 0o600 });
+    this.spawn(this.headwater, ["agent", "--service", this.url, "--key-file", "agent.key", "--id-file", "agent.id"]);
+  }
+
+  async createKey(name: string, role: KeyRole, deployments: string[] = []) {
+    return (await this.call<CreatedKey>("POST", "access/keys", { name, role, deployments })).key;
+  }
+
+  async call<T>(method: string, path: string, body?: unknown, key = this.adminKey): Promise<T> {
+    const headers = { authorization: `Bearer ${key}`, "content-type": "application/json", connection: "close" };
+    const response = await fetch(`${this.url}/api/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+    if (!response.ok) throw new Error(`${path}: ${response.status} ${await response.text()}`);
+    return response.json();
+  }
+
+  /** Runs a command line as a user would paste it, and returns its JSON. */
+  async shell<T>(line: string): Promise<T> {
+    const env = { PATH: dirname(this.headwater), HOME: this.folder, HEADWATER_KEY_FILE: "node/admin.key" };
+    const { stdout } = await promisify(execFile)("/bin/sh", ["-c", `${line} --output json`], { cwd: this.folder, env });
+    return JSON.parse(stdout);
+  }
+
+  /** Waits until everything that the source has written can be restored, and returns that instant. */
+  async stored(name: string, source: MongoClient) {
+    const { t, i }: Position = (await source.db("admin").command({ hello: 1 })).lastWrite.opTime.ts;
+    await eventually(`the backup of ${name}`, async () => {
+      const range = (await this.call<DeploymentView>("GET", `deployments/${name}`)).replica_sets[0]?.restorable;
+      return range && comparePositions(range.to, { t, i }) >= 0;
+    });
+    return positionText({ t, i });
+  }
+
+  async stop() {
+    await Promise.all(this.clients.map((client) => client.close()));
+    await Promise.all(this.kill().map((child) => once(child, "exit")));
+    if (process.env.HEADWATER_KEEP) console.log(`Data and logs are in ${this.folder}`);
+    else rmSync(this.folder, { recursive: true });
+  }
+
+  private kill() {
+    return this.children.filter((child) => child.kill("SIGKILL"));
+  }
+
+  private spawn(program: string, flags: string[], variables = {}) {
+    const log = openSync(join(this.folder, `${this.children.length}.log`), "a");
+    const env = { HOME: this.folder, ...variables };
+    this.children.push(spawn(program, flags, { cwd: this.folder, env, stdio: ["ignore", log, log] }));
+  }
+}

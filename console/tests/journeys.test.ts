@@ -1,0 +1,119 @@
+// What users come for, each with a mouse and with the keyboard only.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import type { AlertView, RestorePlanView, RestoreView, RewindView } from "../generated/api";
+import { sampleOrders, startShop } from "./environment/shop";
+import type { User } from "./environment/user";
+
+const shop = await startShop();
+const { servers, source, target } = shop;
+after(shop.stop);
+
+for (const device of ["mouse", "keyboard"] as const) {
+  const journey = (name: string, act: (user: User) => Promise<void>) =>
+    test(`${name}, by ${device}`, () => shop.visit(device, act));
+
+  journey("the first visit leads to a completed restore", async (user) => {
+    const name = device === "mouse" ? "shop" : "billing";
+    await user.signIn(servers.adminKey);
+    await user.press("Add deployment");
+    await user.type("Name", name);
+    await user.type("Connection string", source.uri);
+    await user.submit("Add deployment");
+    await servers.stored(name, source.client);
+    await user.page.reload();
+    await user.follow("Restore this point");
+    await user.next("What");
+    await user.type("Search collections", "ORD");
+    await user.use("checkbox", "shop.orders");
+    await user.next("Where");
+    await user.type("Connection string", target.uri);
+    await user.type("New names (optional)", `shop.*=${device}.*`);
+    await user.next("Review");
+    await user.sees("3,000", user.row(`${device}.orders`));
+
+    const wanted = await shop.collection("orders").find().toArray();
+    await shop.collection("orders").updateOne({ _id: 1 }, { $set: { afterTheReview: device } });
+    await servers.stored(name, source.client);
+    const plan = await servers.shell<RestorePlanView>(`${await user.shownCommand()} --dry-run`);
+    await user.confirm(target.host);
+    await user.press("Start restore");
+    await user.sees("The restore is complete.");
+
+    const [restore] = await servers.call<RestoreView[]>("GET", "restores");
+    const essence = (of?: RestorePlanView) => [
+      of?.at,
+      of?.to,
+      of?.namespaces.map(({ to, documents }) => [to, documents]),
+    ];
+    assert.deepEqual(essence(restore?.plan), essence(plan));
+    assert.deepEqual(await target.client.db(device).collection("orders").find().sort("_id").toArray(), wanted);
+    assert.equal((await target.client.db(device).collections()).length, 1);
+  });
+
+  journey("a rewind undoes a mistake and keeps what came after it", async (user) => {
+    await shop.add("shop");
+    const orders = shop.collection(device);
+    await orders.insertMany(sampleOrders(90));
+    await orders.deleteMany({ status: "open" });
+    await orders.insertOne({ _id: 91 });
+    await shop.stored();
+    await user.signIn(await servers.createKey(`restorer-${device}`, "restorer"));
+    await user.follow("shop");
+    await user.follow("Rewind", user.row(`shop.${device}`, "delete"));
+    await user.next("What");
+    await user.next("Where");
+    await user.type("Connection string", source.uri);
+    await user.next("Review");
+    await user.sees("To insert30");
+    assert.equal((await servers.shell<RewindView>(`${await user.shownCommand()} --dry-run`)).insert, 30);
+    await user.confirm(`shop.${device}`);
+    await user.press("Start rewind");
+    await user.sees("The rewind is complete.");
+    assert.deepEqual(await orders.find().sort("_id").toArray(), [...sampleOrders(90), { _id: 91 }]);
+  });
+
+  journey("a viewer sees its own deployment, and cannot restore", async (user) => {
+    await shop.add("shop");
+    const key = await servers.createKey(`viewer-${device}`, "viewer", ["shop"]);
+    await user.signIn(key);
+    await user.sees("of 1 deployment");
+    await user.follow("shop");
+    await user.follow("Snapshots");
+    await user.sees("initial sync");
+    assert.equal(await user.find("link", /^(Restore|Rewind|Browse|API keys)$/).count(), 0);
+    assert.equal(await user.find("button", /Take|Delete/).count(), 0);
+    await user.open("deployments/shop/restore");
+    await user.sees("needs the right to restore");
+    await assert.rejects(servers.call("POST", "deployments/shop/namespaces", { at: "latest" }, key), /403/);
+  });
+
+  journey("a key that stops being valid signs out", async (user) => {
+    const key = await servers.createKey(`former-${device}`, "operator");
+    await user.signIn(key);
+    await user.sees("Open alerts");
+    await servers.call("DELETE", `access/keys/former-${device}`);
+    await user.page.evaluate(() => location.assign("#/alerts"));
+    await user.sees("Your key is no longer valid.");
+    await user.signIn(key);
+    await user.sees("This key is unknown");
+    await user.signIn(await servers.createKey(`agent-${device}`, "agent", ["shop"]));
+    await user.sees("The key of an agent cannot sign in.");
+  });
+
+  journey("the worst deployment is first, and its alert is acknowledged", async (user) => {
+    const name = `stopped-${device}`;
+    await servers.call("POST", "deployments", { name, uri: source.uri });
+    await servers.call("POST", `deployments/${name}/stop`);
+    await user.signIn(await servers.createKey(`operator-${device}`, "operator", ["shop", name]));
+    await user.sees(`headwater deployment restart ${name}`, user.row());
+    await user.follow("1 open", user.row());
+    await user.press("Acknowledge", user.row(name));
+    await user.type("Comment", "<b>until Monday</b>");
+    await user.submit("Acknowledge");
+    await user.sees("<b>until Monday</b>", user.row(name, "acknowledged"));
+    const alerts = await servers.call<AlertView[]>("GET", "alerts");
+    assert.equal(alerts.find(({ subject, ended }) => subject === name && !ended)?.acknowledged, "<b>until Monday</b>");
+  });
+}

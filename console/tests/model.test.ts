@@ -1,0 +1,81 @@
+// The functions that need no browser.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { SnapshotView } from "../generated/api";
+import { restoreCommand } from "../src/model/commands";
+import { fieldsOf } from "../src/model/document";
+import { instantText, parseInstant } from "../src/model/instant";
+import { isLastSound, lostRanges } from "../src/model/losses";
+import { gapsOf } from "../src/model/viewport";
+
+process.env.TZ = "Europe/Berlin";
+
+const range = (from: number, to: number) => ({ from: { t: from, i: 1 }, to: { t: to, i: 1 } });
+
+test("times are read in the chosen zone, and a time of day is the last such one", () => {
+  const now = Date.parse("2026-11-22T10:00Z");
+  for (const [text, zone, wanted] of [
+    ["-15m", "local", "2026-11-22T09:45Z"],
+    ["10:30", "local", "2026-11-22T09:30Z"],
+    ["10:30", "utc", "2026-11-21T10:30Z"],
+    ["2026-07-01 9:05:07", "local", "2026-07-01T07:05:07Z"],
+    ["2026-07-01 09:05 -03:30", "utc", "2026-07-01T12:35Z"],
+  ] as const) {
+    const at = parseInstant(text, zone, now);
+    assert.deepEqual(at, { wall_clock: Date.parse(wanted) }, text);
+    assert.deepEqual(parseInstant(instantText(at), zone), at);
+  }
+});
+
+test("a text that means no instant, or two, is refused", () => {
+  for (const text of ["", "3/4/2026", "2026-02-30 10:00", "25:00", "-1y"])
+    assert.throws(() => parseInstant(text, "utc"), /not a point in time/);
+  assert.throws(() => parseInstant("2026-03-29 02:30", "local"), /skipped/);
+  assert.throws(() => parseInstant("2026-10-25 02:30", "local"), /\+02:00 or .*\+01:00/);
+});
+
+test("fields keep their order, their duplicates and their digits", () => {
+  assert.deepEqual(fieldsOf("{}"), []);
+  assert.deepEqual(fieldsOf(String.raw`{"b":9007199254740993,"1":{"x":[1,"}"]},"b":"\\","\":,":1.0}`), [
+    ["b", "9007199254740993"],
+    ["1", '{"x":[1,"}"]}'],
+    ["b", '"\\\\"'],
+    ['":,', "1.0"],
+  ]);
+});
+
+test("a command quotes names and has no password", () => {
+  const line = restoreCommand("shop", {
+    at: "latest",
+    include: ["-a.it's"],
+    drop: true,
+    to: { uri: "mongodb://ann:pw@db/" },
+  });
+  assert.equal(
+    line,
+    String.raw`headwater restore shop --at latest --ns-include='-a.it'\''s' --drop --to-uri-file target.uri`,
+  );
+});
+
+test("a gap is what no range covers", () => {
+  assert.deepEqual(gapsOf([range(60, 70), range(10, 50), range(20, 30)]), [range(50, 60)]);
+});
+
+test("instants are lost with the first snapshot of a range, and with that of a repair", () => {
+  const own = { replica_set: "shop/rs0", incarnation: 1 };
+  const snapshots = ["sync", "schedule", "repair"].map(
+    (id, index) => ({ ...own, id, reason: id, complete: true, at: { t: 10 * index, i: 1 } }) as SnapshotView,
+  );
+  const lost = (...going: string[]) =>
+    lostRanges({ ranges: [{ ...own, range: range(0, 30) }], snapshots, whole_cluster: [] }, going).map(
+      (one) => one.range,
+    );
+  assert.deepEqual(lost("schedule"), []);
+  assert.deepEqual(lost("sync", "repair"), [range(0, 10), range(20, 30)]);
+  assert.deepEqual(lost("sync", "schedule", "repair"), [range(0, 30)]);
+  assert.deepEqual(
+    [snapshots, snapshots.slice(0, 1)].map((all) => isLastSound(all, "sync")),
+    [false, true],
+  );
+});

@@ -1,0 +1,101 @@
+//! Builds, checks and tests the console, by the scripts in `console/package.json`.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use clap::Subcommand;
+use xtask::mongod;
+
+use crate::chores::{Step, cargo, program, target, workspace};
+
+/// If this variable is set, a missing program is an error, and nothing is skipped.
+const REQUIRED: &str = "HEADWATER_REQUIRE_CONSOLE";
+
+/// What `cargo xtask console` can do.
+#[derive(Clone, Copy, Subcommand)]
+pub enum Chore {
+    /// Writes the bundle, which is committed and embedded into the program.
+    Build,
+    /// Checks format, lints and types, and that the bundle is current.
+    Check,
+    /// Builds bundle and program, and runs the tests in Chromium.
+    Test,
+}
+
+/// Runs one of these commands.
+pub fn run(chore: Chore) -> Result<()> {
+    match chore {
+        Chore::Build => script("build")?.run(),
+        Chore::Check => check(),
+        Chore::Test => build_program().and_then(|()| test(false)),
+    }
+}
+
+/// Checks format, lints and types, and that the committed bundle is that of the sources.
+pub fn check() -> Result<()> {
+    if can_run("checks", &["npm"])? {
+        script("check")?.run()?;
+    }
+    Ok(())
+}
+
+/// Runs the tests in a browser; with `long`, on 100 000 collections. The program must be built.
+pub fn test(long: bool) -> Result<()> {
+    if can_run("browser tests", &["npm", "chromium"])? {
+        let tests = with_servers(script("test")?)?;
+        let tests = if long { tests.with("HEADWATER_LONG", "1") } else { tests };
+        tests.run()?;
+    }
+    Ok(())
+}
+
+/// Writes screenshots of every page into `target/screenshots`, and those of the README into `docs/images`.
+pub fn screenshots() -> Result<()> {
+    build_program()?;
+    with_servers(script("screenshots")?)?.run()
+}
+
+fn build_program() -> Result<()> {
+    script("build")?.run()?;
+    if std::env::var_os("HEADWATER_BIN").is_some() {
+        return Ok(());
+    }
+    // A test is selected too, since cargo would otherwise compile the dependencies again.
+    cargo(&["build", "--workspace", "--bin", "headwater", "--test", "tidy"]).run()
+}
+
+/// A script of npm. Its packages are installed first, unless they are newer than the lock file.
+fn script(name: &str) -> Result<Step<'_>> {
+    let modified = |file: &str| workspace().join("console").join(file).metadata().ok()?.modified().ok();
+    if modified("node_modules/.package-lock.json") < modified("package-lock.json") {
+        program("npm", &["--prefix", "console", "ci"]).run()?;
+    }
+    Ok(program("npm", &["--prefix", "console", "run", name]))
+}
+
+fn with_servers(step: Step<'_>) -> Result<Step<'_>> {
+    let mongod = mongod::install(mongod::DEFAULT_VERSIONS[0])?;
+    let built = || target().join("debug/headwater").into_os_string();
+    let headwater = std::env::var_os("HEADWATER_BIN").unwrap_or_else(built);
+    Ok(step
+        .with("HEADWATER_BIN", headwater.to_string_lossy())
+        .with("HEADWATER_TEST_MONGOD", mongod.program.to_string_lossy())
+        .with(
+            "HEADWATER_TEST_LIBRARIES",
+            mongod.libraries.unwrap_or_default().to_string_lossy(),
+        ))
+}
+
+fn can_run(what: &str, programs: &[&str]) -> Result<bool> {
+    let is_missing = |name: &&&str| Command::new(name).arg("--version").output().is_err();
+    let Some(missing) = programs.iter().find(is_missing) else {
+        return Ok(true);
+    };
+    ensure!(
+        std::env::var_os(REQUIRED).is_none(),
+        "the {what} of the console need {missing}, and {REQUIRED} forbids skipping them; install it"
+    );
+    let line = "!".repeat(80);
+    eprintln!("{line}\nSKIPPED: the {what} of the console, since {missing} is not installed\n{line}");
+    Ok(false)
+}
