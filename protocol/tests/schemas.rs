@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
     RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, Timeline,
@@ -14,6 +14,7 @@ use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
+use headwater_protocol::lists::{Namespaces, NamespacesRequest, Overview, Page, PlanRequest};
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, ScanRequest,
     VersionsRequest,
@@ -55,6 +56,9 @@ fn schemas() -> Map<String, Value> {
             CheckQuery,
             CheckRequest,
             VerificationRequest,
+            Page,
+            NamespacesRequest,
+            PlanRequest,
             RestoreRequest,
             RestoreOrder,
             QueryRequest,
@@ -72,6 +76,8 @@ fn schemas() -> Map<String, Value> {
         settings.for_serialize(),
         [
             Status,
+            Overview,
+            Namespaces,
             DeploymentView,
             SourceChanged,
             Rewrapped,
@@ -90,6 +96,7 @@ fn schemas() -> Map<String, Value> {
             ClusterView,
             Diagnosis,
             NodeReport,
+            CallerView,
             KeyView,
             CreatedKey,
             AuditView,

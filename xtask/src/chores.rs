@@ -15,24 +15,25 @@ pub struct Step<'a> {
 
 /// Runs `cargo` with these arguments in the workspace.
 pub fn cargo<'a>(arguments: &[&'a str]) -> Step<'a> {
-    Step {
-        program: cargo_program(),
-        arguments: arguments.to_vec(),
-        variables: Vec::new(),
-    }
+    program(cargo_program(), arguments)
 }
 
 /// Runs a program of this workspace that is already built.
 pub fn built<'a>(profile: &str, name: &str, arguments: &[&'a str]) -> Step<'a> {
+    program(target().join(profile).join(name), arguments)
+}
+
+/// Runs any program in the workspace.
+pub fn program<'a>(program: impl Into<PathBuf>, arguments: &[&'a str]) -> Step<'a> {
     Step {
-        program: target_dir().join(profile).join(name),
+        program: program.into(),
         arguments: arguments.to_vec(),
         variables: Vec::new(),
     }
 }
 
-/// The folder that cargo builds in.
-pub fn target_dir() -> PathBuf {
+/// The folder into which cargo builds.
+pub fn target() -> PathBuf {
     workspace().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 

@@ -2,6 +2,7 @@
 
 mod api;
 mod chores;
+mod console;
 mod demo;
 mod fixtures;
 mod named;
@@ -59,6 +60,11 @@ enum Chore {
         #[arg(value_parser = package::check::CHECKS.map(|(name, _)| name))]
         checks: Vec<String>,
     },
+    /// Builds, checks or tests the console; needs Node with npm.
+    #[command(subcommand)]
+    Console(console::Chore),
+    /// Takes screenshots of every page of the console, light and dark, wide and narrow; needs Node and Chromium.
+    Screenshots,
     /// Shows a backup and a restore on a real replica set.
     Demo,
     /// Creates the files in `tests/fixtures` again: builds release 0.1.0 and lets it write them, which takes a quarter of an
@@ -229,6 +235,8 @@ fn main() -> Result<()> {
         Chore::Monitoring => monitoring(),
         Chore::Package(options) => package::run(options),
         Chore::CheckPackage { checks } => package::check::run(&checks),
+        Chore::Console(chore) => console::run(chore),
+        Chore::Screenshots => console::screenshots(),
         Chore::Demo => demo::run(),
         Chore::Bench { scale, dev } => bench(scale, dev),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),

@@ -14,7 +14,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::chores::{cargo, target_dir, workspace};
+use crate::chores::{cargo, target, workspace};
 use files::{copy, output, require, sha256, write};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -46,7 +46,7 @@ struct Build {
 }
 
 fn dist() -> PathBuf {
-    target_dir().join("packages")
+    target().join("packages")
 }
 
 fn source(name: &str) -> PathBuf {
@@ -63,10 +63,10 @@ pub fn run(options: Options) -> Result<()> {
         Some(binary) => binary,
         None => {
             cargo(&["build", "--locked", "--profile", "dist", "--bin", "headwater"]).run()?;
-            target_dir().join("dist/headwater")
+            target().join("dist/headwater")
         }
     };
-    let scratch = target_dir().join("packages.scratch");
+    let scratch = target().join("packages.scratch");
     let last_commit = |_| {
         output(
             Command::new("git")
