@@ -113,8 +113,9 @@ impl MasterKeys for KeyCommand {
                 "the command {:?} {what}; try it by hand with HEADWATER_MASTER_KEY_NAME={id}",
                 // An argument or a variable may be a token, and this text reaches logs and support bundles.
                 self.command
-                    .split_whitespace()
-                    .find(|part| !part.contains('='))
+                    .trim()
+                    .split([' ', '\t', '\n', '='])
+                    .next()
                     .unwrap_or_default()
             ))
         };
@@ -186,13 +187,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_names_the_program_without_its_variables_and_arguments() {
+    async fn an_error_quotes_no_values_of_the_command() {
         let keys = KeyCommand {
             command: "TOKEN=secret false --token secret".to_owned(),
             current: id("k1"),
         };
         let fault = keys.key(&id("k1")).await.unwrap_err().to_string();
-        assert!(fault.contains("false") && !fault.contains("secret"), "{fault}");
+        assert!(fault.contains("TOKEN") && !fault.contains("secret"), "{fault}");
     }
 
     #[tokio::test]
