@@ -82,6 +82,11 @@ has_systemd || mount -t devpts -o newinstance devpts /dev/pts
 purge no
 [ -d /var/lib/headwater/store ]
 install_package
+mount --bind /var/lib/headwater/store /var/lib/headwater/store
+purge yes
+umount /var/lib/headwater/store
+[ -d /var/lib/headwater/store/rs ]
+install_package
 purge yes
 [ ! -e /var/lib/headwater ]
 [ -e /etc/headwater/agent.key ]
