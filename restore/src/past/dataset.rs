@@ -14,7 +14,7 @@ use headwater_query::KeyRange;
 
 use super::{Lines, unreadable};
 use crate::materialize::PointInTimeData;
-use crate::routing::{CollectionPlacement, Routing, ShardKey, Table};
+use crate::routing::{CollectionPlacement, Routing, Table};
 use crate::source::views;
 
 /// A deployment at one instant.
@@ -141,9 +141,9 @@ impl Dataset {
         part.data.head().collection(part.uuid)
     }
 
-    /// The shard key of a collection, if it is sharded.
-    pub(super) fn shard_key(&self, name: &Namespace) -> Option<&ShardKey> {
-        self.parts(name).first()?.table.as_deref().map(Table::key)
+    /// The chunks of a collection, if it is sharded.
+    pub(super) fn chunks(&self, name: &Namespace) -> Option<&Table> {
+        self.parts(name).first()?.table.as_deref()
     }
 
     /// Whether a collection is capped.

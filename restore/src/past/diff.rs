@@ -58,6 +58,7 @@ impl<'a> Differences<'a> {
     pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, Refusal> {
         let (old, new) = (from.parts(name), to.parts(name));
         let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
+        let has_same_chunks = from.chunks(name) == to.chunks(name);
         let mut candidates = Candidates::default();
         for shard in shards {
             let state = |parts: &'a [Part]| {
@@ -67,7 +68,13 @@ impl<'a> Differences<'a> {
                     .map(Part::lookup)
                     .transpose()
             };
-            candidates.add([state(old)?, state(new)?]);
+            if has_same_chunks {
+                candidates.add([state(old)?, state(new)?]);
+            } else {
+                // A document that was deleted after its chunk moved may be unchanged here, as an orphan.
+                candidates.add([state(old)?, None]);
+                candidates.add([None, state(new)?]);
+            }
         }
         Ok(Differences {
             candidates,
@@ -75,6 +82,11 @@ impl<'a> Differences<'a> {
             after: to.by_key(name)?,
             found: Vec::new(),
         })
+    }
+
+    /// Whether another document with the key of the last one differs too.
+    pub fn repeats_key(&self) -> bool {
+        !self.found.is_empty()
     }
 
     pub async fn next(&mut self) -> Result<Option<Difference>, Refusal> {

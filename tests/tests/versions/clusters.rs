@@ -266,6 +266,26 @@ async fn a_collection_is_rewound(version: &str) -> Result<()> {
     ];
     assert_eq!(headwater.json(&rewind).await?["written"], 46);
     assert_eq!(shown(client, &["shop.orders"]).await?, sound);
+
+    // Each shard takes the first of these documents that it gets, and refuses the others.
+    let twins = (0..20).map(|zip| doc! { "_id": 500, "to": { "zip": zip } });
+    ensure!(orders.insert_many(twins).ordered(false).await.is_err());
+    let ended = headwater.run(rewind).await?;
+    ensure!(ended.code == 5 && ended.stderr.contains("the same _id"), "{ended:?}");
+
+    // The first shard keeps these accounts as orphans, and a snapshot compacts what the second one has of them.
+    let chunk = doc! { "moveChunk": "shop.accounts", "find": { "_id": 0 }, "to": "sh0" };
+    run(client, "admin", chunk).await?;
+    client
+        .database("shop")
+        .collection::<Document>("accounts")
+        .delete_many(doc! { "_id": { "$lt": 5 } })
+        .await?;
+    let after = snapshot(&headwater).await?;
+    let found = headwater
+        .json(&["diff", "--from", &before, "--to", &after, "--ns", "shop.accounts"])
+        .await?;
+    assert_eq!(found["collections"][0]["removed"], 5, "{found}");
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use headwater_protocol::past::{Operation, PastLine, RewindView};
 use super::Lines;
 use super::dataset::{ByKey, Dataset};
 use super::diff::{Difference, Differences, defined, redefined};
-use crate::routing::ShardKey;
+use crate::routing::{ShardKey, Table};
 use writes::{Batch, Outcome};
 
 pub use writes::LiveCollection;
@@ -49,6 +49,11 @@ impl Steps<'_> {
         let Some(difference) = self.differences.next().await? else {
             return Ok(None);
         };
+        if self.differences.repeats_key() {
+            let message = "documents on several shards have the same _id and differ, so their versions cannot be paired; \
+                           `headwater diff --show` prints them";
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
         if is_undone && let Some(then) = &mut self.keep_newer {
             let then = then.get(&difference.key).await?;
@@ -154,7 +159,7 @@ impl Rewind {
             (Operation::Update, view.replace),
             (Operation::Delete, view.insert),
         ];
-        let shard_key = self.present.shard_key(&self.namespace);
+        let shard_key = self.present.chunks(&self.namespace).map(Table::key);
         for (undone, planned) in rounds {
             if planned == 0 {
                 continue;
