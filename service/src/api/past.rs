@@ -84,7 +84,19 @@ async fn versions(request: Authorized, body: VersionsRequest) -> Answer<Lines> {
 }
 
 async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
-    audit_read(&request, &body.namespaces.join(", "));
+    let namespaces = body.namespaces.join(", ");
+    if body.to_source {
+        let hosts = body
+            .uri
+            .as_deref()
+            .map_or_else(|| "the source".to_owned(), redact::hosts);
+        audit_read(
+            &request,
+            format!("the live database at {hosts} {namespaces}").trim_end(),
+        );
+    } else {
+        audit_read(&request, &namespaces);
+    }
     Ok(Lines(request.backup.diff(&request.deployment()?, body).await?))
 }
 

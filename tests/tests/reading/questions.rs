@@ -316,6 +316,11 @@ async fn a_diff_to_the_source_shows_what_the_backup_does_not_have() -> Result<()
         pick(&shown["documents"], &["before", "after"]),
         differences(&before, &shop.all().await?)
     );
+    assert!(
+        ask(headwater, "access log").await?[0]
+            .to_string()
+            .contains("the live database at 127.0.0.1")
+    );
     refused(headwater, &format!("diff --from {then} {uri}"), 2, "needs --to source").await?;
     refused(headwater, &format!("{diff} --ns shop.typo"), 4, "matches no collection").await
 }
