@@ -80,11 +80,6 @@ where
         };
         waker.set(None);
         report.failed(&fault);
-        probation = if matches!(fault, Fault::Blocked(_)) {
-            STEADY
-        } else {
-            RECOVERED_AFTER
-        };
         if began.elapsed() > STEADY {
             backoff.reset();
         }
@@ -95,6 +90,12 @@ where
             Fault::Retry(_) => next_pause,
         };
         let failures = backoff.failures();
+        probation = match fault {
+            Fault::Blocked(_) => STEADY,
+            // A fault that comes by a timeout takes as long again.
+            _ if failures > 1 => RECOVERED_AFTER + began.elapsed(),
+            _ => RECOVERED_AFTER,
+        };
         // Logged at failures 1, 2, 4, 8 and so on, because the same trouble may last for days.
         if failures.is_power_of_two() {
             tracing::warn!(failures, "{name} failed and is retried: {fault}");
@@ -185,6 +186,10 @@ mod tests {
                 0 => panic!("injected"),
                 1 => Err(Fault::Retry("injected".into())),
                 2 => Err(Fault::Fenced("injected".into())),
+                4 => {
+                    tokio::time::sleep(STEADY / 2).await;
+                    Err(Fault::Retry("timed out".into()))
+                }
                 _ => std::future::pending().await,
             }
         }
@@ -213,5 +218,15 @@ mod tests {
             tokio::time::timeout(RECOVERED_AFTER, &mut alive).await.unwrap_err();
             assert_eq!(seen.0.get(), failures);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_that_always_times_out_keeps_its_trouble() {
+        let seen = Seen::default();
+        let alive = keep_alive("slow", Waker::default(), seen.clone(), || {
+            std::future::ready(Ok(Fragile(4)))
+        });
+        tokio::time::timeout(5 * STEADY, alive).await.unwrap_err();
+        assert!(seen.0.get() > 5);
     }
 }
