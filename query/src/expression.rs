@@ -70,20 +70,27 @@ impl<'a> Scope<'a> {
 
     pub fn evaluate(&mut self, expression: &Expression) -> Result<Value> {
         let value = self.compute(expression)?;
-        self.spent += VALUE_OVERHEAD + value.bytes.len();
+        self.charge(value.bytes.len()).map(|()| value)
+    }
+
+    /// Counts a value of so many bytes against the limit.
+    pub fn charge(&mut self, bytes: usize) -> Result<()> {
+        self.spent += VALUE_OVERHEAD + bytes;
         at_most(
             self.spent,
             limits::EXPRESSION_MAX_BYTES,
             "bytes to compute for one document",
-        )?;
-        Ok(value)
+        )
     }
 
     fn compute(&mut self, expression: &Expression) -> Result<Value> {
         match expression {
             Expression::Constant(value) => Ok(value.clone()),
             Expression::Variable(place) => Ok(self.variables[*place].clone()),
-            Expression::Path(base, path) => follow(self.compute(base)?, path),
+            Expression::Path(base, path) => {
+                let base = self.compute(base)?;
+                follow(self, base, path)
+            }
             Expression::Array(items) => Value::array(self.each(items)?),
             Expression::Document(fields) => {
                 let values = self.each(fields.iter().map(|(_, value)| value))?;
@@ -185,14 +192,17 @@ impl<'a> Scope<'a> {
 }
 
 /// The value of a field path. In an array it continues in every document, and a number is no position.
-fn follow(value: Value, path: &[String]) -> Result<Value> {
+fn follow(scope: &mut Scope<'_>, value: Value, path: &[String]) -> Result<Value> {
     let Some((name, rest)) = path.split_first() else {
         return Ok(value);
     };
     if value.kind != kind::ARRAY {
-        return follow(value.field(name)?, rest);
+        return follow(scope, value.field(name)?, rest);
     }
-    let found = value.items()?.into_iter().map(|item| follow(item.field(name)?, rest));
+    let found = value.items()?.into_iter().map(|item| {
+        scope.charge(0)?;
+        follow(scope, item.field(name)?, rest)
+    });
     Value::array(
         found
             .collect::<Result<Vec<_>>>()?

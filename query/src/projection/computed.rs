@@ -87,10 +87,10 @@ impl Computed {
         }
         let present = match value.kind {
             kind::ARRAY => {
-                let items = value
-                    .items()?
-                    .into_iter()
-                    .map(|item| self.nested(node, &item, scope, depth + 1));
+                let items = value.items()?.into_iter().map(|item| {
+                    let item = self.nested(node, &item, scope, depth + 1)?;
+                    scope.charge(item.bytes.len()).map(|()| item)
+                });
                 return Value::array(
                     items
                         .collect::<Result<Vec<_>>>()?

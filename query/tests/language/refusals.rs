@@ -114,3 +114,18 @@ fn the_deepest_filter_fits_the_stack_and_a_deeper_one_is_refused() {
     let deeper = Filter::parse(&rawdoc! { "a": { "$not": condition } }, &Collation::simple());
     assert!(matches!(deeper, Err(QueryError::Limit(_))));
 }
+
+#[test]
+fn what_an_expression_visits_and_what_a_projection_nests_count_against_the_limit() {
+    let (ones, name) = (vec!["1"; 5000].join(","), "n".repeat(60_000));
+    for question in [
+        "filter: {$expr: {$map: {input: '$a', in: '$a.typo'}}}".to_owned(),
+        format!("projection: {{a.{name}: {{$literal: 1}}}}"),
+    ] {
+        let result = matches(&format!("{question}, document: {{a: [{ones}]}}"));
+        assert!(
+            matches!(&result, Err(QueryError::Limit(text)) if text.contains("to compute")),
+            "{result:?}"
+        );
+    }
+}
