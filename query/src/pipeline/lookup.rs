@@ -85,7 +85,9 @@ impl Lookup {
         match &self.paths {
             Some((local, foreign)) => {
                 let filter = equal_to_any(foreign, &self.local_values(local, documents)?)?;
-                Ok(vec![Stage::matching(framed(&filter.bytes)?, &self.context)?])
+                // The limit on the size of users' filters does not apply: many documents add up here.
+                let parsed = Filter::in_context(&filter.bytes, &self.context)?;
+                Ok(vec![Stage::Match(parsed, framed(&filter.bytes)?.to_owned())])
             }
             None if self.is_constant() => Stage::parse_all(&self.pipeline, &self.context),
             None => Ok(Vec::new()),
