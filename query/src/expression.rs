@@ -19,8 +19,8 @@ use headwater_oplog::raw::kind;
 use self::operators::Function;
 pub(crate) use self::parse::{Parser, named, variable_name};
 use crate::error::{Result, at_most, invalid};
-use crate::filter::Pattern;
 use crate::owned::Value;
+use crate::pattern::Pattern;
 use crate::value::{all, any};
 use crate::{Context, QueryError};
 

@@ -6,16 +6,13 @@
 
 mod arguments;
 mod parse;
-mod pattern;
 mod predicate;
 mod ranges;
 
 use bson::RawDocument;
 use headwater_oplog::raw::{self, Element, kind};
 
-pub(crate) use self::arguments::{TYPES, list, needs};
 pub(crate) use self::parse::Parser;
-pub(crate) use self::pattern::Pattern;
 use self::predicate::Predicate;
 pub use self::ranges::KeyRange;
 use crate::error::Result;

@@ -19,6 +19,7 @@ mod expression;
 mod filter;
 mod owned;
 mod path;
+mod pattern;
 pub mod pipeline;
 mod projection;
 mod shell;

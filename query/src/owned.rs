@@ -6,7 +6,7 @@ use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
 
 use crate::error::{Result, at_most, invalid};
-use crate::{Collation, QueryError, filter, value};
+use crate::{Collation, QueryError, value};
 
 /// A BSON value, or the absence of one. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -99,7 +99,7 @@ impl Value {
     }
 
     pub fn type_name(&self) -> &'static str {
-        filter::TYPES
+        value::TYPES
             .iter()
             .find(|(_, kind)| *kind == self.kind)
             .map_or("missing", |(name, _)| name)

@@ -15,9 +15,8 @@ pub use self::lookup::{Foreign, Lookup};
 pub use self::transform::{Transform, Unwind};
 use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
 use crate::expression::named;
-use crate::filter::{list, needs};
 use crate::owned::Value;
-use crate::value::{self, document_of, framed, members};
+use crate::value::{self, document_of, framed, list, members, needs};
 use crate::{Context, Filter, Sort, path};
 
 /// The documents that a step produces, one at a time.

@@ -6,9 +6,42 @@ use headwater_oplog::key::{Decimal, class};
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::validate;
 
-use crate::error::{Result, at_most, invalid};
-use crate::filter::needs;
+use crate::QueryError;
+use crate::error::{Result, at_most, invalid, quoted};
 use crate::path::DBREF_FIELDS;
+
+pub const TYPES: [(&str, u8); 21] = [
+    ("double", kind::DOUBLE),
+    ("string", kind::STRING),
+    ("object", kind::DOCUMENT),
+    ("array", kind::ARRAY),
+    ("binData", kind::BINARY),
+    ("undefined", kind::UNDEFINED),
+    ("objectId", kind::OBJECT_ID),
+    ("bool", kind::BOOL),
+    ("date", kind::DATE),
+    ("null", kind::NULL),
+    ("regex", kind::REGEX),
+    ("dbPointer", kind::DB_POINTER),
+    ("javascript", kind::CODE),
+    ("symbol", kind::SYMBOL),
+    ("javascriptWithScope", kind::CODE_WITH_SCOPE),
+    ("int", kind::INT32),
+    ("timestamp", kind::TIMESTAMP),
+    ("long", kind::INT64),
+    ("decimal", kind::DECIMAL128),
+    ("minKey", kind::MIN_KEY),
+    ("maxKey", kind::MAX_KEY),
+];
+
+/// The error for a wrong argument.
+pub fn needs(operator: Element<'_>, what: &str) -> QueryError {
+    invalid(format!("{} needs {what}", quoted(operator.name)))
+}
+
+pub fn list(operator: Element<'_>) -> Result<Vec<Element<'_>>> {
+    members(operator.array().ok_or_else(|| needs(operator, "an array"))?)
+}
 
 /// The bytes of a filter, projection, sort or collation, if they are valid BSON within the limits.
 pub fn checked(specification: &RawDocument) -> Result<&[u8]> {

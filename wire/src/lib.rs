@@ -3,7 +3,7 @@
 //! It is a client of the HTTP API like any other, so rights, the audit log and the limits of daemons apply. A daemon only
 //! filters and counts; all other stages and the cursors are here.
 //!
-//! * `server` and `connection` accept clients; `message` is the codec and `login` is SCRAM (both pure).
+//! * `listener` and `connection` accept clients for a `server`; `message` is the codec and `login` is SCRAM (both pure).
 //! * `commands` answers; `cursors` holds what is not sent yet.
 //! * `plan` splits a pipeline between daemon and server (pure), and `run` streams documents through it.
 //! * `remote` asks the daemon, `answer` reads its stream, and `catalog` holds the definitions.
@@ -15,6 +15,7 @@ mod commands;
 mod connection;
 mod cursors;
 mod error;
+mod listener;
 mod login;
 mod memory;
 mod message;
@@ -25,6 +26,6 @@ mod server;
 
 pub use answer::Chunks;
 pub use catalog::Catalog;
+pub use listener::{Settings, serve};
 pub use login::Account;
 pub use remote::Daemon;
-pub use server::{Settings, serve};

@@ -1,40 +1,14 @@
-//! Accepts clients until they have been silent for too long.
+//! The state that the connections of one server have in common.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
-use headwater_model::limits;
-use headwater_protocol::past::DefinitionsRequest;
-use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::Account;
 use crate::cursors::Cursors;
 use crate::remote::Remote;
-use crate::{Account, Catalog, Daemon, connection};
-
-/// How often idle cursors are closed, and how long the listener waits after an error such as too many open files.
-const TICK: Duration = Duration::from_secs(1);
-
-/// What a server shows, and on which terms.
-pub struct Settings {
-    /// The name of the deployment, for messages.
-    pub name: String,
-    /// Where documents are read.
-    pub daemon: Box<dyn Daemon>,
-    /// The request that opened the instant.
-    pub opened: DefinitionsRequest,
-    /// The answer to it.
-    pub catalog: Catalog,
-    /// The login that clients need, if any.
-    pub account: Option<Account>,
-    /// The certificate, if clients must use TLS.
-    pub tls: Option<TlsAcceptor>,
-    /// The server ends after this time without a command. The heartbeats of drivers do not count.
-    pub idle_timeout: Duration,
-}
 
 /// What all connections use.
 pub(crate) struct Server {
@@ -46,7 +20,7 @@ pub(crate) struct Server {
     pub tls: Option<TlsAcceptor>,
     pub started: Instant,
     /// The number of running commands.
-    running: watch::Sender<usize>,
+    pub running: watch::Sender<usize>,
 }
 
 /// Keeps the server from counting as idle.
@@ -62,52 +36,5 @@ impl Server {
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
         self.0.running.send_modify(|running| *running -= 1);
-    }
-}
-
-/// Serves clients, and returns after the idle timeout.
-pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
-    let (running, mut observed) = watch::channel(0);
-    let time = bson::DateTime::from_millis(i64::from(settings.catalog.at.t) * 1000);
-    let server = Arc::new(Server {
-        title: format!(
-            "the backup of {} at {}",
-            settings.name,
-            time.try_to_rfc3339_string().unwrap_or_default()
-        ),
-        remote: Arc::new(Remote::new(host, settings.daemon, settings.opened, settings.catalog)),
-        cursors: Cursors::default(),
-        account: settings.account,
-        tls: settings.tls,
-        started: Instant::now(),
-        running,
-    });
-    let silence =
-        async { while timeout(settings.idle_timeout, observed.changed()).await.is_ok() || *observed.borrow() > 0 {} };
-    tokio::select! {
-        () = silence => {}
-        () = accept(&server, listener) => {}
-    }
-}
-
-async fn accept(server: &Arc<Server>, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(limits::OPEN_CONNECTIONS_MAX));
-    loop {
-        match (
-            timeout(TICK, listener.accept()).await,
-            places.clone().try_acquire_owned(),
-        ) {
-            (Ok(Ok((stream, peer))), Ok(place)) => {
-                let own = server.clone();
-                server.remote.host.spawn(async move {
-                    // A broken connection concerns only its client.
-                    _ = connection::serve(&own, stream, peer).await;
-                    drop(place);
-                });
-            }
-            (Ok(Err(_)), _) => sleep(TICK).await,
-            _ => {}
-        }
-        server.cursors.expire();
     }
 }

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 
 use super::{dates, numbers};
 use crate::error::{Result, invalid, quoted, unsupported};
-use crate::filter::TYPES;
 use crate::owned::Value;
+use crate::value::TYPES;
 use crate::{QueryError, value};
 
 /// `$convert`.

@@ -6,9 +6,9 @@ use headwater_oplog::raw::{self, Element, kind};
 use super::Expression;
 use super::operators::{Arguments, OPERATORS};
 use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
-use crate::filter::{Pattern, list, needs};
 use crate::owned::Value;
-use crate::value::{self, document_of, members};
+use crate::pattern::Pattern;
+use crate::value::{self, document_of, list, members, needs};
 use crate::{Context, path};
 
 impl Expression {

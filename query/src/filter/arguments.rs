@@ -4,42 +4,8 @@ use headwater_model::limits;
 use headwater_oplog::raw::{Element, kind};
 
 use super::predicate::{Bits, Predicate, bit};
-use crate::QueryError;
-use crate::error::{Result, at_most, invalid, quoted};
-use crate::value;
-
-pub const TYPES: [(&str, u8); 21] = [
-    ("double", kind::DOUBLE),
-    ("string", kind::STRING),
-    ("object", kind::DOCUMENT),
-    ("array", kind::ARRAY),
-    ("binData", kind::BINARY),
-    ("undefined", kind::UNDEFINED),
-    ("objectId", kind::OBJECT_ID),
-    ("bool", kind::BOOL),
-    ("date", kind::DATE),
-    ("null", kind::NULL),
-    ("regex", kind::REGEX),
-    ("dbPointer", kind::DB_POINTER),
-    ("javascript", kind::CODE),
-    ("symbol", kind::SYMBOL),
-    ("javascriptWithScope", kind::CODE_WITH_SCOPE),
-    ("int", kind::INT32),
-    ("timestamp", kind::TIMESTAMP),
-    ("long", kind::INT64),
-    ("decimal", kind::DECIMAL128),
-    ("minKey", kind::MIN_KEY),
-    ("maxKey", kind::MAX_KEY),
-];
-
-/// The error for a wrong argument.
-pub fn needs(operator: Element<'_>, what: &str) -> QueryError {
-    invalid(format!("{} needs {what}", quoted(operator.name)))
-}
-
-pub fn list(operator: Element<'_>) -> Result<Vec<Element<'_>>> {
-    value::members(operator.array().ok_or_else(|| needs(operator, "an array"))?)
-}
+use crate::error::{Result, at_most};
+use crate::value::{self, TYPES, list, needs};
 
 pub fn types(operator: Element<'_>) -> Result<Predicate> {
     let wrong = || {

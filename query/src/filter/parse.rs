@@ -6,13 +6,13 @@ use headwater_model::limits;
 use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, Element, kind};
 
-use super::arguments::{self, list, needs};
-use super::pattern::Pattern;
+use super::arguments;
 use super::predicate::{Comparison, Predicate, Set};
 use super::{Clause, Condition, ElementMatch};
 use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
-use crate::value::{self, members};
+use crate::pattern::Pattern;
+use crate::value::{self, list, members, needs};
 use crate::{Context, QueryError, expression};
 
 /// The supported operators that stand in the place of a field.

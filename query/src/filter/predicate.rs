@@ -8,9 +8,9 @@ use headwater_oplog::key::class;
 use headwater_oplog::raw::{Element, kind};
 
 use super::ElementMatch;
-use super::pattern::Pattern;
 use crate::Collation;
 use crate::error::Result;
+use crate::pattern::Pattern;
 use crate::value::{self, any};
 
 #[derive(Clone, Debug)]

@@ -11,9 +11,8 @@ use super::{Produced, number, root, text};
 use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
 use crate::expression::accumulator::{Accumulator, Method};
 use crate::expression::{Expression, Parser, Scope, VALUE_OVERHEAD, named};
-use crate::filter::needs;
 use crate::owned::Value;
-use crate::value::{document_of, members};
+use crate::value::{document_of, members, needs};
 use crate::{Context, Sort, SortKey, Sorted, path};
 
 /// `$sort`, `$sample`, `$group`, `$count` or `distinct`, with what it holds so far.

@@ -10,9 +10,8 @@ use headwater_oplog::raw::{self, Element, kind};
 use super::{Stage, field_path, nested, root, text};
 use crate::error::Result;
 use crate::expression::{Expression, VALUE_OVERHEAD, named};
-use crate::filter::needs;
 use crate::owned::Value;
-use crate::value::{document_of, framed, members};
+use crate::value::{document_of, framed, members, needs};
 use crate::{Context, Filter};
 
 /// `$lookup`.

@@ -7,10 +7,9 @@ use headwater_oplog::raw::{Element, kind};
 use super::{Produced, field_path, root, text};
 use crate::error::Result;
 use crate::expression::{Expression, Scope, named, within};
-use crate::filter::needs;
 use crate::owned::Value;
 use crate::projection::Computed;
-use crate::value::{document_of, framed, members};
+use crate::value::{document_of, framed, members, needs};
 use crate::{Context, Projection, path};
 
 /// `$project`, `$addFields`, `$unset` or `$replaceRoot`.
