@@ -77,8 +77,8 @@ async fn soak(version: &str, span: Duration) -> Result<String> {
     ))
 }
 
-/// Measures twice: with all processes on all cores, and with a core of their own for the secondary that is read and for
-/// Headwater, which stands in for other machines. Headwater has a lower priority than the servers.
+/// Measures twice: with equal priorities, and with agent and daemon on idle processor time only. That is the nearest to a
+/// source with machines of its own. For the same reason the daemon's files are in memory, and not on the source's disk.
 async fn latency(version: &str, span: Duration) -> Result<String> {
     let env = TestEnvironment::new().await?;
     let source = env
@@ -87,8 +87,8 @@ async fn latency(version: &str, span: Duration) -> Result<String> {
     let read = (source.primary().await? + 1) % 3;
     let uri = reading(&source, read).await?;
     filler_data::fill(source.client(), 150_000, 1000).await?;
-    let mut headwater = env
-        .headwater()?
+    let folder = tempfile::tempdir_in("/dev/shm")?;
+    let mut headwater = Headwater::find(folder.path().to_owned())?
         .stepping_back()
         .with_agent_flags(&["--limit-rate", "21MB"]);
     headwater.start_daemon().await?;
@@ -96,16 +96,12 @@ async fn latency(version: &str, span: Duration) -> Result<String> {
     headwater.json(&["deployment", "add", "default", "--uri", &uri]).await?;
     caught_up(&headwater, &source).await?;
     let together = alternate(&headwater, &source, span / 2).await?;
-    for member in 0..3 {
-        pin(
-            source.member(member).process().context("a member has ended")?,
-            usize::from(member == read),
-        )?;
-    }
-    pin(headwater.daemon()?, 1)?;
-    pin(headwater.agent()?, 1)?;
+    give_way(headwater.daemon()?)?;
+    give_way(headwater.agent()?)?;
     let apart = alternate(&headwater, &source, span / 2).await?;
-    Ok(format!("\non the same cores: {together}\non separate cores: {apart}"))
+    Ok(format!(
+        "\nwith equal priorities: {together}\nwith agent and daemon on idle time: {apart}"
+    ))
 }
 
 /// Tags a member, and returns the connection string with which an agent reads only that one.
@@ -123,16 +119,10 @@ async fn reading(source: &ReplicaSet, member: usize) -> Result<String> {
     ))
 }
 
-fn pin(process: &Process, core: usize) -> Result<()> {
-    let arguments = [
-        "--all-tasks",
-        "--pid",
-        "--cpu-list",
-        &core.to_string(),
-        &process.id().to_string(),
-    ];
-    let pinned = std::process::Command::new("taskset").args(arguments).output()?;
-    ensure!(pinned.status.success(), "{}", String::from_utf8_lossy(&pinned.stderr));
+fn give_way(process: &Process) -> Result<()> {
+    let arguments = ["--idle", "--all-tasks", "--pid", "0", &process.id().to_string()];
+    let set = std::process::Command::new("chrt").args(arguments).output()?;
+    ensure!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
     Ok(())
 }
 
