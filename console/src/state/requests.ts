@@ -19,7 +19,7 @@ export interface Loading<T> {
 
 type Load<T> = (abort: AbortSignal) => Promise<T>;
 
-const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
+export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
 /** Loads at once, and again whenever the value of `inputs` changes. */
 export function useLoad<T>(load: Load<T>, inputs: unknown = null): Loading<T> {

@@ -23,7 +23,7 @@ export interface FormProps {
   /** An error that this throws is shown above the buttons. */
   onSubmit: (values: FormValues) => unknown;
   danger?: boolean;
-  /** Further buttons. */
+  /** A way back. It is disabled while the form is being sent, since it would not stop the request. */
   buttons?: ComponentChildren;
   children?: ComponentChildren;
 }
@@ -41,7 +41,7 @@ export function Form({ submit, onSubmit, danger, buttons, children }: FormProps)
       {children}
       <Notice tone="bad">{error}</Notice>
       <div class="row buttons">
-        {buttons}
+        {buttons && <fieldset disabled={busy}>{buttons}</fieldset>}
         <button type="submit" class={danger ? "primary danger" : "primary"} aria-busy={busy}>
           {submit}
         </button>

@@ -3,7 +3,7 @@
 import { X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { useAction } from "../state/requests";
+import { messageOf, useAction } from "../state/requests";
 import { caller, may, type Right } from "../state/session";
 import { Form, type FormProps, type FormValues } from "./Form";
 import { Notice } from "./status";
@@ -38,6 +38,15 @@ export function Dialog({ title, onClose, children }: DialogProps) {
   );
 }
 
+function Failure({ error, ...dialog }: Omit<DialogProps, "children"> & { error?: string }) {
+  if (!error) return null;
+  return (
+    <Dialog {...dialog}>
+      <Notice tone="bad">{error}</Notice>
+    </Dialog>
+  );
+}
+
 interface ButtonProps {
   label: string;
   right: Right;
@@ -57,10 +66,24 @@ export function DialogButton({
 }: ButtonProps & Omit<FormProps, "submit" | "buttons"> & { title?: string; submit?: string }) {
   const [isOpen, setOpen] = useState(false);
   const close = () => setOpen(false);
+  const [lateError, setLateError] = useState<string>();
+  const isShown = useRef(false);
+  isShown.current = isOpen;
   async function send(values: FormValues) {
-    await onSubmit(values);
-    close();
+    try {
+      await onSubmit(values);
+      close();
+    } catch (error) {
+      // A dialog that was closed meanwhile cannot show the refusal, and the user would assume success.
+      if (!isShown.current) setLateError(messageOf(error));
+      throw error;
+    }
   }
+  const back = (
+    <button type="button" onClick={close}>
+      Back
+    </button>
+  );
   if (!may(right)) return null;
   return (
     <>
@@ -74,11 +97,12 @@ export function DialogButton({
       </button>
       {isOpen && (
         <Dialog title={title} onClose={close}>
-          <Form submit={submit} danger={danger} onSubmit={send}>
+          <Form submit={submit} danger={danger} buttons={back} onSubmit={send}>
             {children}
           </Form>
         </Dialog>
       )}
+      <Failure title={title} error={lateError} onClose={() => setLateError(undefined)} />
     </>
   );
 }
@@ -92,11 +116,7 @@ export function ActionButton({ label, right, primary, action }: ButtonProps & { 
       <button type="button" class={primary ? "primary" : ""} aria-busy={busy} onClick={() => run(action)}>
         {label}
       </button>
-      {error && (
-        <Dialog title={label} onClose={() => run(() => {})}>
-          <Notice tone="bad">{error}</Notice>
-        </Dialog>
-      )}
+      <Failure title={label} error={error} onClose={() => run(() => {})} />
     </>
   );
 }
