@@ -21,6 +21,7 @@ import { KeysPage } from "./pages/KeysPage";
 import { OverviewPage } from "./pages/OverviewPage";
 import { StoresPage } from "./pages/StoresPage";
 import { RestoresPage } from "./restore/RestoresPage";
+import { mayLeave } from "./state/leaving";
 import { theme, timeZone } from "./state/preferences";
 import { route } from "./state/route";
 import { caller, may, type Right, signOut } from "./state/session";
@@ -98,7 +99,13 @@ function Account() {
         <div>
           <Detailed detail={caller.value?.role}>{caller.value?.name}</Detailed>
         </div>
-        <button type="button" class="icon" aria-label="Sign out" title="Sign out" onClick={() => signOut()}>
+        <button
+          type="button"
+          class="icon"
+          aria-label="Sign out"
+          title="Sign out"
+          onClick={() => mayLeave() && signOut()}
+        >
           <LogOut />
         </button>
       </div>

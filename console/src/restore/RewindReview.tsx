@@ -1,4 +1,3 @@
-import { useState } from "preact/hooks";
 import type { RewindRequest, RewindView } from "../../generated/api";
 import { collect } from "../api/lines";
 import { hostsOf, rewindCommand } from "../model/commands";
@@ -10,46 +9,34 @@ import { Form } from "../ui/Form";
 import { TypeToConfirm } from "../ui/fields";
 import { Facts } from "../ui/layout";
 import { Loaded, Notice, Remarks } from "../ui/status";
-import { Instant, UserText } from "../ui/text";
+import { Detailed, Instant, UserText } from "../ui/text";
+import { useRewind } from "./useRewind";
 import type { StepProps } from "./Wizard";
 
 const writesOf = (view: RewindView) => view.insert + view.replace + view.delete;
-const askBeforeLeaving = (event: Event) => event.preventDefault();
 
 export function RewindReview({ request, back }: StepProps<RewindRequest>) {
   const { api, name } = useDeployment();
   const loading = useLoad((abort) => collect(api.rewind(request, abort)));
   const plan = loading.data?.rewind?.at(-1);
-  const [progress, setProgress] = useState<RewindView>();
-  const [remarks, setRemarks] = useState<string[]>([]);
-  const [running, setRunning] = useState<AbortController>();
-  const [isDone, setDone] = useState(false);
+  const { start, cancel, progress, remarks, snapshot, isDone } = useRewind();
+  // Documents that are written while the user reads the plan are not in it, so they are left alone.
+  const planned = loading.data?.from?.[0];
+  const keep_newer = request.keep_newer ?? (planned && { position: planned });
+  const undo = snapshot && (
+    <p>
+      Snapshot <code>{snapshot}</code> has the state before this rewind. A rewind of all kinds of change to that
+      snapshot undoes it, and also what applications have written to the collection since.
+    </p>
+  );
 
-  async function start() {
-    // Documents that are written while the user reads the plan are not in it, so they are left alone.
-    const planned = loading.data?.from?.[0];
-    const keep_newer = request.keep_newer ?? (planned && { position: planned });
-    const controller = new AbortController();
-    setRunning(controller);
-    setRemarks([]);
-    addEventListener("beforeunload", askBeforeLeaving);
-    try {
-      for await (const line of api.rewind({ ...request, keep_newer, dry_run: false }, controller.signal)) {
-        if ("rewind" in line) setProgress(line.rewind);
-        if ("remark" in line) setRemarks((earlier) => [...earlier, line.remark]);
-      }
-      setDone(true);
-    } catch (error) {
-      throw controller.signal.aborted
-        ? new Error("The rewind was cancelled. What it wrote stays; start it again to finish.")
-        : error;
-    } finally {
-      removeEventListener("beforeunload", askBeforeLeaving);
-      setRunning(undefined);
-    }
-  }
-
-  if (isDone && progress) return <Result view={progress} remarks={remarks} />;
+  if (isDone && progress)
+    return (
+      <>
+        <Result view={progress} remarks={remarks} />
+        {undo}
+      </>
+    );
   if (!plan || writesOf(plan) === 0) {
     return (
       <>
@@ -64,13 +51,8 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
       </>
     );
   }
-  const cancel = running && (
-    <button type="button" onClick={() => running.abort()}>
-      Cancel rewind
-    </button>
-  );
   return (
-    <Form submit="Start rewind" danger buttons={cancel ?? back} onSubmit={start}>
+    <Form submit="Start rewind" danger buttons={back} onSubmit={() => start({ ...request, keep_newer })}>
       <Plan request={request} view={plan} />
       <Remarks of={[...new Set([...(loading.data?.remark ?? []), ...remarks])]} />
       <SameCommand text={rewindCommand(name, request)} />
@@ -79,13 +61,24 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
         until it ends.
       </Notice>
       <TypeToConfirm text={request.namespace} />
-      {progress && <progress aria-label="Documents written" value={progress.written} max={writesOf(progress) || 1} />}
-      {progress?.snapshot && (
-        <p>
-          {counted(progress.written, "document")} written after snapshot {progress.snapshot}
-        </p>
-      )}
+      {undo}
+      {cancel && <Progress view={progress} onCancel={cancel} />}
     </Form>
+  );
+}
+
+function Progress({ view, onCancel }: { view?: RewindView; onCancel: () => void }) {
+  const preparing = view ? "The daemon is taking the snapshot." : "The daemon is checking the plan.";
+  return (
+    <>
+      <progress aria-label="Documents written" value={view?.written ?? 0} max={(view && writesOf(view)) || 1} />
+      <div class="row">
+        <button type="button" onClick={onCancel}>
+          Cancel rewind
+        </button>
+        {view?.snapshot ? `${formatCount(view.written)} of ${counted(writesOf(view), "document")} written` : preparing}
+      </div>
+    </>
   );
 }
 
@@ -96,16 +89,22 @@ function Plan({ request, view }: { request: RewindRequest; view: RewindView }) {
         of={{
           Collection: <UserText>{request.namespace}</UserText>,
           "Back to": <Instant at={request.to} />,
+          Undoes: (
+            <>
+              {request.only?.map((operation) => `${operation}s`).join(", ")} up to{" "}
+              {request.keep_newer ? <Instant at={request.keep_newer} /> : "now, those of ordinary business too"}
+            </>
+          ),
           Server: hostsOf(request.uri),
         }}
       />
       <Facts
         large
         of={{
-          "To insert": formatCount(view.insert),
-          "To replace": formatCount(view.replace),
-          "To delete": formatCount(view.delete),
-          "Left alone": formatCount(view.kept),
+          "To insert": <Detailed detail="deletes to undo">{formatCount(view.insert)}</Detailed>,
+          "To replace": <Detailed detail="updates to undo">{formatCount(view.replace)}</Detailed>,
+          "To delete": <Detailed detail="inserts to undo">{formatCount(view.delete)}</Detailed>,
+          "Left alone": <Detailed detail="other or later changes">{formatCount(view.kept)}</Detailed>,
         }}
       />
     </>
@@ -116,20 +115,18 @@ function Result({ view, remarks }: { view: RewindView; remarks: string[] }) {
   return (
     <>
       {view.refused > 0 ? (
-        <Notice tone="bad">{`The server refused ${counted(view.refused, "document")}.`}</Notice>
+        <Notice tone="bad">{`The server refused ${counted(view.refused, "document")}. Remove the cause and rewind again, which writes only what is left.`}</Notice>
       ) : (
         <Notice tone="good">The rewind is complete.</Notice>
       )}
       <Remarks of={remarks} />
       <Facts
         large
-        of={{ Written: formatCount(view.written), "Changed meanwhile, and left alone": formatCount(view.skipped) }}
+        of={{
+          Written: formatCount(view.written),
+          "Left alone": <Detailed detail="other or later changes">{formatCount(view.kept + view.skipped)}</Detailed>,
+        }}
       />
-      {view.snapshot && (
-        <p>
-          To undo it, rewind all kinds of change to the snapshot <code>{view.snapshot}</code>.
-        </p>
-      )}
     </>
   );
 }

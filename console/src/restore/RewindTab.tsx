@@ -6,7 +6,7 @@ import { useDeployment } from "../state/deployment";
 import { parameter } from "../state/route";
 import { Form, type FormValues } from "../ui/Form";
 import { Choice, Field } from "../ui/fields";
-import { UserText } from "../ui/text";
+import { Instant, UserText } from "../ui/text";
 import { RewindReview } from "./RewindReview";
 import { InstantStep, type StepProps, Wizard } from "./Wizard";
 
@@ -38,7 +38,12 @@ export function RewindTab() {
 }
 
 function When({ request, next }: Props) {
-  return <InstantStep at={request.to} onNext={(to) => next({ to })} />;
+  return (
+    <>
+      <p>Choose a point in time before the mistake. The tab Timeline finds the exact one under Changes.</p>
+      <InstantStep at={request.to} onNext={(to) => next({ to })} />
+    </>
+  );
 }
 
 function What({ request, next, back }: Props) {
@@ -54,6 +59,9 @@ function What({ request, next, back }: Props) {
   }
   return (
     <Form submit="Next" buttons={back} onSubmit={submit}>
+      <p>
+        Choose the collection to return to <Instant at={request.to} />.
+      </p>
       <NamespaceTree
         at={request.to}
         current={namespace}

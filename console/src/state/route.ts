@@ -1,6 +1,7 @@
 // The place in the console. It is the fragment of the address, so that the daemon serves one page only.
 
 import { signal } from "@preact/signals";
+import { mayLeave } from "./leaving";
 
 function read() {
   const address = location.hash.startsWith("#/") ? location.hash.slice(2) : "";
@@ -10,8 +11,9 @@ function read() {
 
 export const route = signal(read());
 
-addEventListener("hashchange", () => {
-  route.value = read();
+addEventListener("hashchange", ({ oldURL }) => {
+  if (mayLeave()) route.value = read();
+  else history.replaceState(null, "", oldURL);
 });
 
 export function parameter(name: string) {
