@@ -61,3 +61,13 @@ export function diffCommand(name: string, { from, to, to_source, namespaces }: D
 export function hostsOf(uri: string) {
   return uri.match(/:\/\/(?:[^/]*@)?([^/?]*)/)?.[1] ?? "";
 }
+
+/** Whether two connection strings name a common server. Different names of one server are not recognised. */
+export function haveCommonHost(a: string, b: string) {
+  const hosts = (uri: string) =>
+    hostsOf(uri)
+      .toLowerCase()
+      .split(",")
+      .map((host) => host.replace(/:27017$/, ""));
+  return hosts(a).some((host) => host && hosts(b).includes(host));
+}

@@ -1,17 +1,21 @@
 import type { RestoreView } from "../../generated/api";
 import { service } from "../api/service";
+import { hostsOf } from "../model/commands";
 import { formatBytes, formatCount, formatSpan } from "../model/format";
 import { usePoll } from "../state/requests";
 import { ActionButton, DialogButton } from "../ui/actions";
-import { saveFile } from "../ui/download";
+import { DOWNLOAD_MAX_BYTES, saveFile } from "../ui/download";
+import { TypeToConfirm } from "../ui/fields";
 import { Card, Facts, Screen } from "../ui/layout";
 import { Loaded, Notice, Remarks } from "../ui/status";
-import { Detailed, Time } from "../ui/text";
-import { RestorePlan } from "./RestorePlan";
+import { Detailed, Time, UserText } from "../ui/text";
+import { planBytes, RestorePlan } from "./RestorePlan";
 import { RestoreBadge } from "./RestoresPage";
 
 /** The user is watching the progress. */
 const POLL_MS = 1000;
+
+const INCOMPLETE = "Collections at the target may lack documents and indexes, and dropped ones do not come back.";
 
 export function RestorePage({ id }: { id: number }) {
   return (
@@ -38,15 +42,26 @@ export function RestorePage({ id }: { id: number }) {
 }
 
 function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
-  if (state === "failed")
-    return <ActionButton label="Resume" right="restore" primary action={() => service.resumeRestore(id)} />;
+  const isArchive = plan.to === "archive";
+  if (state === "failed" && !isArchive)
+    return (
+      <DialogButton label="Resume" right="restore" primary onSubmit={() => service.resumeRestore(id)}>
+        <p>
+          Remove the cause of the failure first. The restore then continues to write to <UserText>{plan.to}</UserText>.
+          If it was started to replace collections, it drops those that it has not replaced yet.
+        </p>
+        <TypeToConfirm text={hostsOf(plan.to) || String(id)} />
+      </DialogButton>
+    );
   if (state !== "running") return null;
   const download = async () => saveFile(`restore-${id}.archive`, await service.archive(id));
   return (
     <>
-      {plan.to === "archive" && <ActionButton label="Download archive" right="restore" primary action={download} />}
+      {isArchive && planBytes(plan) <= DOWNLOAD_MAX_BYTES && (
+        <ActionButton label="Download archive" right="restore" primary action={download} />
+      )}
       <DialogButton label="Cancel restore" right="restore" danger onSubmit={() => service.cancelRestore(id)}>
-        <p>What the restore has written stays at the target.</p>
+        <p>A cancelled restore cannot be resumed. {!isArchive && INCOMPLETE}</p>
       </DialogButton>
     </>
   );
@@ -65,6 +80,7 @@ function Progress({ restore }: { restore: RestoreView }) {
       <Notice tone="info">{waits_for !== null && `This restore begins when restore ${waits_for} has ended.`}</Notice>
       <Notice tone="good">{state === "finished" && restore.left_out.length === 0 && "The restore is complete."}</Notice>
       <Notice tone={isRunning ? "warning" : "bad"}>{restore.error}</Notice>
+      <Notice tone="warning">{!isArchive && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
       <Remarks of={[...restore.left_out.map((text) => `The target refused ${text}`), ...restore.notes]} />
       <Facts
         large

@@ -8,7 +8,8 @@ export function planBytes(plan: RestorePlanView) {
   return plan.namespaces.reduce((sum, { bytes }) => sum + bytes, plan.bytes_left_out);
 }
 
-const list = (lines: string[]) => lines.length > 0 && <UserText>{lines.join("\n")}</UserText>;
+const list = (lines: string[]) =>
+  lines.length > 0 && <UserText>{lines.map((line) => `• ${line}`).join("\n")}</UserText>;
 
 /** What `headwater restore --dry-run` prints. */
 export function RestorePlan({ plan }: { plan: RestorePlanView }) {
@@ -29,10 +30,10 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           Target: <UserText>{plan.to}</UserText>,
           Size: `${counted(plan.namespaces.length + plan.namespaces_left_out, "collection")}, about ${formatBytes(planBytes(plan))}`,
           Accounts: list(plan.accounts),
-          Expires: list(plan.expiring),
+          "Documents expire": list(plan.expiring),
           Drops: list(plan.dropped),
           Remarks: list(plan.notes),
-          Unchecked: list(plan.unchecked),
+          "Not checked": list(plan.unchecked),
         }}
       />
       <Table

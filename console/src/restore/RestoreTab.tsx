@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { RestorePlanView, RestoreRequest } from "../../generated/api";
 import { NamespacePicker } from "../browse/NamespacePicker";
-import { hostsOf, restoreCommand } from "../model/commands";
+import { haveCommonHost, hostsOf, restoreCommand } from "../model/commands";
 import { counted, formatBytes } from "../model/format";
 import { useDeployment } from "../state/deployment";
 import { useLoad } from "../state/requests";
@@ -83,20 +83,33 @@ function Review({ request, back }: Props) {
     <>
       <Loaded from={loading}>
         {(plan) => (
-          <Form submit="Start restore" danger={plan.dropped.length > 0} buttons={back} onSubmit={() => start(plan)}>
+          <Form submit="Start restore" danger={request.drop} buttons={back} onSubmit={() => start(plan)}>
             <RestorePlan plan={plan} />
             <SameCommand text={restoreCommand(name, request)} />
-            <Notice tone="warning">
-              {plan.unreachable && `${plan.unreachable}; the restore begins when it answers.`}
-            </Notice>
-            <Notice tone="warning">
-              {plan.dropped.length > 0 && `This drops ${counted(plan.dropped.length, "collection")} at the target.`}
-            </Notice>
+            <Warnings plan={plan} drops={request.drop} />
             {request.to !== "archive" && <TypeToConfirm text={("uri" in request.to && hostsOf(plan.to)) || name} />}
           </Form>
         )}
       </Loaded>
       {!loading.data && <div class="row buttons">{back}</div>}
+    </>
+  );
+}
+
+function Warnings({ plan, drops }: { plan: RestorePlanView; drops?: boolean }) {
+  const { view } = useDeployment();
+  // The plan lists nothing if the target does not answer, and the restore drops all the same.
+  const dropped =
+    plan.dropped.length > 0
+      ? counted(plan.dropped.length, "collection")
+      : "every collection of these names that it finds";
+  return (
+    <>
+      <Notice tone="warning">{plan.unreachable && `${plan.unreachable}; the restore begins when it answers.`}</Notice>
+      <Notice tone="warning">
+        {haveCommonHost(plan.to, view.uri) && `The target is the live source of ${view.name}.`}
+      </Notice>
+      <Notice tone="warning">{drops && `The restore drops ${dropped} at the target.`}</Notice>
     </>
   );
 }

@@ -16,7 +16,10 @@ export function RestoreBadge({ restore: { state, left_out } }: { restore: Restor
 
 export function RestoresPage() {
   return (
-    <Screen title="Restores" about="A restore to a server continues when you close this page.">
+    <Screen
+      title="Restores"
+      about="To start one, open a deployment in the overview. A restore to a server continues when you close this page."
+    >
       <Card title="Newest restores">
         <Loaded from={usePoll(service.restores)}>
           {(restores) => (
@@ -25,7 +28,7 @@ export function RestoresPage() {
               rows={restores}
               id={(restore) => restore.id}
               remark={(restore) => restore.error}
-              empty="Nothing was restored yet. To start a restore, open a deployment."
+              empty="Nothing was restored yet."
               columns={{
                 Restore: ({ id, plan }) => (
                   <Detailed detail={plan.replica_set}>
