@@ -1,14 +1,14 @@
 import { useState } from "preact/hooks";
 import type { ScheduleChange, ScheduleView } from "../../generated/api";
-import { counted, formatSpan, toMs } from "../model/format";
+import { counted, formatSpan, formatZoned, toMs } from "../model/format";
 import { useDeployment } from "../state/deployment";
+import { timeZone } from "../state/preferences";
 import { useLoad, usePoll } from "../state/requests";
 import { may } from "../state/session";
 import { Form } from "../ui/Form";
-import { Choice, Field } from "../ui/fields";
+import { Choice, Field, TypeToConfirm } from "../ui/fields";
 import { Card } from "../ui/layout";
 import { Loaded, Notice } from "../ui/status";
-import { Time } from "../ui/text";
 
 const RETENTION = [
   ["point_in_time_window_hours", "Point-in-time window (hours)"],
@@ -44,7 +44,7 @@ function Editor({ saved }: { saved: ScheduleView }) {
         {may("operate") ? (
           <Form submit="Save schedule" onSubmit={save}>
             {fields}
-            {change && preview.data && <Consequences saved={saved} planned={preview.data} />}
+            {change && <Consequences saved={saved} change={change} planned={preview.data} />}
             <Notice tone="good">{wasSaved && !change && "The schedule is saved."}</Notice>
           </Form>
         ) : (
@@ -57,7 +57,7 @@ function Editor({ saved }: { saved: ScheduleView }) {
             <ol class="upcoming">
               {next.map((time) => (
                 <li key={time}>
-                  <Time of={time} />
+                  {formatZoned(time, timeZone.value)}
                   <small>in {formatSpan(Math.max(0, toMs(time) - Date.now()) / 1000)}</small>
                 </li>
               ))}
@@ -117,18 +117,29 @@ function Fields({ saved, onChange }: { saved: ScheduleView; onChange: (change: S
   );
 }
 
-function Consequences({ saved, planned }: { saved: ScheduleView; planned: ScheduleView }) {
-  const hours = planned.point_in_time_window_hours;
-  const going = planned.snapshots.filter((snapshot) => snapshot.complete && snapshot.kept_because.length === 0);
+function Consequences({
+  saved,
+  change,
+  planned,
+}: {
+  saved: ScheduleView;
+  change: ScheduleChange;
+  planned?: ScheduleView;
+}) {
+  const { name } = useDeployment();
+  // This does not wait for the preview, since Enter can send the form before that arrives.
+  const hours = change.point_in_time_window_hours ?? saved.point_in_time_window_hours;
+  const shrinks = hours < saved.point_in_time_window_hours;
+  const going = planned?.snapshots.filter((snapshot) => snapshot.complete && snapshot.kept_because.length === 0) ?? [];
   return (
     <>
       <Notice tone="warning">
-        {hours < saved.point_in_time_window_hours &&
-          `The window shrinks to ${counted(hours, "hour")}. Older oplog will be deleted permanently.`}
+        {shrinks && `The window shrinks to ${counted(hours, "hour")}. Older oplog will be deleted permanently.`}
       </Notice>
       <Notice tone="warning">
         {going.length > 0 && `These snapshots will be deleted: ${going.map(({ id }) => id).join(", ")}.`}
       </Notice>
+      {(shrinks || going.length > 0) && <TypeToConfirm text={name} />}
     </>
   );
 }

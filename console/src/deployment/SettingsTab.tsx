@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { Rewrapped, SourceChanged } from "../../generated/api";
+import { counted } from "../model/format";
 import { useDeployment } from "../state/deployment";
 import { useLoad } from "../state/requests";
 import { may } from "../state/session";
@@ -36,14 +37,14 @@ function Source() {
         name="uri"
         required
         placeholder={view.uri}
-        hint="An agent tries it before it is saved."
+        hint="Enter all of it, with login and options. An agent tries it before it is saved."
       />
       <Choice label="This may be a different source" name="new" hint="If it is, a new initial sync begins." />
     </DialogButton>
   );
   return (
-    <Card title="Source" actions={change}>
-      <Facts of={{ "Connection string": <UserText>{view.uri}</UserText>, Kind: view.kind }} />
+    <Card title="Source" about="Login and options are not shown." actions={change}>
+      <Facts of={{ Address: <UserText>{view.uri}</UserText>, Kind: view.kind }} />
       <Notice tone="good">
         {changed && `The connection string is saved.${changed.resync ? " A new initial sync begins." : ""}`}
       </Notice>
@@ -64,16 +65,26 @@ function Encryption() {
     <Card
       title="Encryption"
       actions={
-        <ActionButton
-          label="Rotate to the current master key"
-          right="operate"
-          action={() => api.rewrap().then(setResult)}
-        />
+        <DialogButton label="Rotate master key" right="operate" onSubmit={() => api.rewrap().then(setResult)}>
+          <p>
+            The data key of {view.name} will be encrypted with the daemon’s current master key, which is the first in
+            its key file. No data is written again.
+          </p>
+          <Notice tone="warning">
+            {
+              "Every daemon needs the new key first. Keep the old one until `headwater key list` shows no deployment under it."
+            }
+          </Notice>
+        </DialogButton>
       }
     >
-      <Facts of={{ "Data key": view.encryption.data_key, "Master key": view.encryption.master_key }} />
-      <Notice tone="good">
-        {result && `The data key is ${result.changed ? "now" : "already"} encrypted with ${result.master_key}.`}
+      <Facts
+        of={{ "Id of the data key": view.encryption.data_key, "Name of the master key": view.encryption.master_key }}
+      />
+      <Notice tone="good">{result?.changed && `The data key is now encrypted with ${result.master_key}.`}</Notice>
+      <Notice tone="warning">
+        {result?.changed === false &&
+          `Nothing was rotated: ${result.master_key} is still the current master key. Give every daemon a new one first.`}
       </Notice>
     </Card>
   );
@@ -109,7 +120,7 @@ function Lifecycle() {
     <>
       <Card
         title="Backup"
-        about="A stopped backup keeps its snapshots."
+        about="While a backup is stopped, its snapshots can be restored, and continue to expire."
         actions={view.state === "active" ? stop : start}
       />
       <Card title="New initial sync" about="What can be restored now stays restorable." actions={resync} />
@@ -125,10 +136,15 @@ function Lifecycle() {
 function RemovalLosses() {
   const { api } = useDeployment();
   return (
-    <Loaded from={useLoad(api.timeline)}>
-      {(timeline) =>
-        timeline.ranges.length > 0 && <Losses timeline={timeline} going={timeline.snapshots.map(({ id }) => id)} />
-      }
+    <Loaded from={useLoad(() => Promise.all([api.timeline(), api.holds()]))}>
+      {([timeline, { holds }]) => (
+        <>
+          {timeline.snapshots.length > 0 && (
+            <Losses timeline={timeline} going={timeline.snapshots.map(({ id }) => id)} />
+          )}
+          {holds.length > 0 && <Choice required label={`Remove it although it has ${counted(holds.length, "hold")}`} />}
+        </>
+      )}
     </Loaded>
   );
 }

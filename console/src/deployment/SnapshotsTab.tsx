@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import type { SnapshotView, Timeline } from "../../generated/api";
-import { formatBytes, formatTime, formatZoned } from "../model/format";
+import { formatBytes, formatTime, formatZoned, toMs } from "../model/format";
 import { parseTime } from "../model/instant";
 import { isLastSound } from "../model/losses";
 import { useDeployment } from "../state/deployment";
@@ -20,10 +20,18 @@ import { Losses } from "./Losses";
 
 const REASONS: Record<string, string> = { schedule: "scheduled", demand: "on demand", sync: "initial sync" };
 
-/** Names the tier of a snapshot that has not expired yet, as the command line does. */
+/** These reasons only keep a snapshot from expiring: the daemon still deletes it on request. */
+const PROTECTIONS: Record<string, string> = {
+  "a hold keeps it": "Delete it although a hold keeps it",
+  "a restore reads it": "Delete it although a restore reads it",
+  "marked to be kept": "Delete it although it is marked to be kept",
+};
+
+/** Names the tier of a snapshot that has not expired yet. The daemon's “last good one” sounds as if others were bad. */
 function retentionText(reason: string, { tiers }: SnapshotView) {
-  const tier = tiers.at(-1)?.replace("base", "all");
-  return tier && reason === "its date has not come" ? `retention: ${tier}` : reason;
+  if (reason === "it is the last good one") return "it is the newest usable one";
+  const tier = tiers.at(-1)?.replace("base", "standard");
+  return tier && reason === "its date has not come" ? `${tier} retention` : reason;
 }
 
 export function SnapshotsTab() {
@@ -104,7 +112,7 @@ export function SnapshotsTab() {
 
 function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Timeline }) {
   const { api, name, showsAll } = useDeployment();
-  const { id, keep, expires, logical_bytes } = snapshot;
+  const { id, keep, expires, logical_bytes, kept_because } = snapshot;
   function setExpiry(values: FormValues) {
     const expires_ms = parseTime(values.text("expires"), timeZone.value);
     if (expires_ms <= Date.now()) throw new Error("This time is over. To remove the snapshot now, delete it.");
@@ -117,23 +125,7 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
           Restore
         </a>
       )}
-      <DialogButton
-        label={keep ? "Release" : "Keep"}
-        right="operate"
-        onSubmit={() => api.changeSnapshot(id, { keep: !keep })}
-      >
-        <p>
-          Snapshot {id}{" "}
-          {keep ? (
-            <>
-              will be deleted once its expiry has passed: <Time of={expires} />
-            </>
-          ) : (
-            "will stay until it is released, whatever its expiry"
-          )}
-          .
-        </p>
-      </DialogButton>
+      <KeepButton key={keep} snapshot={snapshot} />
       <DialogButton label="Expiry" title="Change the expiry" submit="Save" right="operate" onSubmit={setExpiry}>
         <Field
           label="Expires"
@@ -153,11 +145,43 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
           Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted permanently.
         </p>
         <Losses timeline={timeline} going={[id]} />
+        {kept_because.map(
+          (reason) => PROTECTIONS[reason] && <Choice key={reason} required label={PROTECTIONS[reason]} />,
+        )}
         {isLastSound(timeline.snapshots, id) && (
           <Choice name="force" required label="Delete the last restorable point of this deployment" />
         )}
         <TypeToConfirm text={id} />
       </DialogButton>
     </>
+  );
+}
+
+function KeepButton({ snapshot: { id, keep, expires } }: { snapshot: SnapshotView }) {
+  const { api } = useDeployment();
+  const deletes = keep && expires !== null && toMs(expires) <= Date.now();
+  return (
+    <DialogButton
+      label={keep ? "Release" : "Keep"}
+      right="operate"
+      danger={deletes}
+      onSubmit={() => api.changeSnapshot(id, { keep: !keep })}
+    >
+      {!keep && <p>Snapshot {id} will stay until it is released, whatever its expiry.</p>}
+      {keep && !deletes && (
+        <p>
+          Snapshot {id} will be deleted once its expiry has passed: <Time of={expires} />.
+        </p>
+      )}
+      {deletes && (
+        <>
+          <p>
+            Snapshot {id} has expired, so it will be deleted at once unless something else keeps it. To prevent that,
+            change its expiry first.
+          </p>
+          <TypeToConfirm text={id} />
+        </>
+      )}
+    </DialogButton>
   );
 }

@@ -2,6 +2,7 @@
 
 import type { Position, SnapshotView, Timeline, TimelineRange } from "../../generated/api";
 import { comparePositions } from "./instant";
+import { isCovered } from "./viewport";
 
 /**
  * Every instant of a range needs a snapshot at or before it, and no snapshot before a repair gives an instant after
@@ -31,4 +32,19 @@ export function lostRanges(timeline: Timeline, going: string[]): TimelineRange[]
 export function isLastSound(snapshots: SnapshotView[], id: string) {
   const sound = snapshots.filter((snapshot) => snapshot.complete && !snapshot.damaged);
   return sound.length > 0 && sound.every((snapshot) => snapshot.id === id);
+}
+
+/** The snapshots that are the only way to their instant, because no range of the oplog covers it. */
+export function lostPoints({ ranges, snapshots }: Timeline, going: string[]) {
+  return snapshots.filter(({ id, at, replica_set, incarnation }) => {
+    const own = ranges.filter((one) => one.replica_set === replica_set && one.incarnation === incarnation);
+    return (
+      at &&
+      going.includes(id) &&
+      !isCovered(
+        at,
+        own.map(({ range }) => range),
+      )
+    );
+  });
 }

@@ -59,7 +59,7 @@ export function KeysPage() {
                 Deployments: (key) => key.deployments.join(", ") || "all",
                 Created: (key) => <Time of={key.created} />,
               }}
-              actions={({ name }) => (
+              actions={({ name, role }) => (
                 <DialogButton
                   label="Revoke"
                   title={`Revoke ${name}`}
@@ -68,6 +68,7 @@ export function KeysPage() {
                   onSubmit={() => service.revokeKey(name)}
                 >
                   <p>The key stops working at once.{name === caller.value?.name && " You are signed in with it."}</p>
+                  <Notice tone="warning">{role === "agent" && "Agents that use this key will stop backing up."}</Notice>
                   <TypeToConfirm text={name} />
                 </DialogButton>
               )}
