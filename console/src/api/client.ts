@@ -6,12 +6,15 @@ import { apiKey, caller, signOut } from "../state/session";
 
 /** A daemon that hangs must not leave an old, healthy state on the screen. Reads of state take seconds at most. */
 const GET_TIMEOUT_MS = 30_000;
+/** The doctor waits up to a minute for nodes and sources that do not answer, and must still be able to report them. */
+const DOCTOR_TIMEOUT_MS = 120_000;
 
 async function send(request: Request): Promise<Response> {
   const key = apiKey.value;
   request.headers.set("authorization", `Bearer ${key}`);
   const readsState = request.method === "GET" && !/\/restores\/\d+\/archive$/.test(request.url);
-  const abort = readsState ? AbortSignal.timeout(GET_TIMEOUT_MS) : request.signal;
+  const timeoutMs = request.url.endsWith("/api/v1/doctor") ? DOCTOR_TIMEOUT_MS : GET_TIMEOUT_MS;
+  const abort = readsState ? AbortSignal.timeout(timeoutMs) : request.signal;
   const response = await fetch(request.clone(), { cache: "no-store", signal: abort }).catch(() => {
     throw new Error("The daemon does not answer. Check that it runs, and that this computer reaches it.");
   });

@@ -22,6 +22,7 @@ export const service = {
   testChannels: () => answerOf(POST("/api/v1/alerts/test")),
 
   cluster: () => answerOf(GET("/api/v1/cluster")),
+  doctor: () => answerOf(GET("/api/v1/doctor")),
   drainNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/drain", numbered(id)),
   addNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/add", numbered(id)),
   removeNode: (id: number) => DELETE("/api/v1/cluster/nodes/{id}", numbered(id)),

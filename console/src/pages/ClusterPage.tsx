@@ -2,6 +2,7 @@ import type { ClusterView, NodeView } from "../../generated/api";
 import { service } from "../api/service";
 import { counted, formatSpan } from "../model/format";
 import { usePoll } from "../state/requests";
+import { may } from "../state/session";
 import { ActionButton, DialogButton } from "../ui/actions";
 import { Copyable } from "../ui/Copyable";
 import { TypeToConfirm } from "../ui/fields";
@@ -9,15 +10,20 @@ import { Card, Screen } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, UserText } from "../ui/text";
+import { Doctor } from "./Doctor";
 
 export function ClusterPage() {
+  const loading = usePoll(service.cluster);
+  // The address in the browser may be that of a tunnel or a proxy, which no daemon can join.
+  const address = loading.data?.nodes.find((node) => node.answers)?.address ?? "FIRST_HOST:7480";
   return (
     <Screen title="Cluster" about="The daemons that store backups and carry out restores.">
-      <Loaded from={usePoll(service.cluster)}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
-      <Card title="On a daemon’s host" about="These commands need the store itself. Replace the capitals.">
+      <Loaded from={loading}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
+      {may("administer") && <Doctor />}
+      <Card title="On a daemon’s host" about="These commands need the store itself. Fill in the parts in capitals.">
         <Copyable
           label="Add a daemon"
-          text={`headwater daemon --join ${location.host} --listen 0.0.0.0:7480 --advertise HOST:7480 --store STORE --cluster-key cluster.key`}
+          text={`headwater daemon --join ${address} --listen 0.0.0.0:7480 --advertise HOST:7480 --store STORE --cluster-key cluster.key`}
         />
         <Copyable
           label="Plan the recovery after every daemon is lost"
@@ -35,7 +41,7 @@ function tolerance(nodes: NodeView[]) {
   return spare ? `backups survive the failure of ${counted(spare, "node")}` : "backups stop if a node fails";
 }
 
-function Nodes({ cluster: { cluster, nodes, upgrade } }: { cluster: ClusterView }) {
+function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluster: ClusterView }) {
   return (
     <Card title="Nodes" about={`Cluster ${cluster}: ${tolerance(nodes)}.`}>
       <Notice tone="info">
@@ -53,35 +59,57 @@ function Nodes({ cluster: { cluster, nodes, upgrade } }: { cluster: ClusterView 
           Version: (node) => node.version,
           "Replica sets": (node) => <UserText>{node.replica_sets.join(", ") || "–"}</UserText>,
         }}
-        actions={({ id, draining }) => (
-          <>
-            <ActionButton
-              label={draining ? "Return to work" : "Drain"}
-              right="administer"
-              action={() => (draining ? service.addNode(id) : service.drainNode(id))}
-            />
-            <DialogButton
-              label="Remove"
-              title={`Remove node ${id}`}
-              right="administer"
-              danger
-              onSubmit={() => service.removeNode(id)}
-            >
-              <p>
-                The node will leave the cluster permanently. Afterwards{" "}
-                {tolerance(nodes.filter((node) => node.id !== id))}.
-              </p>
-              <TypeToConfirm text={String(id)} />
-            </DialogButton>
-          </>
+        actions={(node) => (
+          <Actions node={node} others={nodes.filter((other) => other !== node)} servesPage={node.id === serving} />
         )}
       />
     </Card>
   );
 }
 
+function Actions({ node, others, servesPage }: { node: NodeView; others: NodeView[]; servesPage: boolean }) {
+  const { id, draining } = node;
+  const undrain = draining && (
+    <ActionButton label="Return to work" right="administer" action={() => service.addNode(id)} />
+  );
+  if (others.length === 0) return <>{undrain}</>;
+  return (
+    <>
+      {undrain || (
+        <DialogButton
+          label="Drain"
+          title={`Drain node ${id}`}
+          right="administer"
+          onSubmit={() => service.drainNode(id)}
+        >
+          <p>The node hands its replica sets to the other nodes, and stays in the cluster.</p>
+        </DialogButton>
+      )}
+      <DialogButton
+        label="Remove"
+        title={`Remove node ${id}`}
+        right="administer"
+        danger
+        onSubmit={() => service.removeNode(id)}
+      >
+        <p>
+          The node at {node.address} will leave the cluster permanently. Afterwards {tolerance(others)}.
+        </p>
+        <Notice tone="warning">
+          {node.answers && node.replica_sets.length > 0 && "The node still has replica sets. Drain it first."}
+        </Notice>
+        <Notice tone="warning">
+          {servesPage && "This node serves the page. Open the console of another node afterwards."}
+        </Notice>
+        <TypeToConfirm text={String(id)} />
+      </DialogButton>
+    </>
+  );
+}
+
 function state(node: NodeView) {
   if (!node.answers) return <Badge tone="bad">{`silent for ${formatSpan(node.silent_ms / 1000)}`}</Badge>;
-  if (node.leaving || node.draining) return <Badge tone="warning">{node.leaving ? "stopping" : "drained"}</Badge>;
+  if (node.leaving) return <Badge tone="warning">stopping</Badge>;
+  if (node.draining) return <Badge tone="warning">{node.replica_sets.length > 0 ? "draining" : "drained"}</Badge>;
   return <Badge tone="good">healthy</Badge>;
 }
