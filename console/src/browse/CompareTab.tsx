@@ -123,7 +123,7 @@ function Result({ request, back }: Props) {
       <SameCommand text={diffCommand(name, request)} />
       <div class="row buttons">{back}</div>
       {opened && (
-        <Dialog title="Documents that differ" onClose={() => setOpened(undefined)}>
+        <Dialog title={`Differences in ${opened}`} onClose={() => setOpened(undefined)}>
           <Differences request={{ ...request, namespaces: [opened], show: true }} />
         </Dialog>
       )}
@@ -139,12 +139,10 @@ function Differences({ request }: { request: DiffRequest }) {
     <Loaded from={loading}>
       {({ truncated }) => (
         <>
-          <Notice tone="info">
-            {truncated && "These are only the first ones. `headwater diff --show` prints all."}
-          </Notice>
+          <Notice tone="info">{truncated && "Further documents differ. `headwater diff --show` prints all."}</Notice>
           {shown.length === 0 && <p class="empty">No document differs.</p>}
           {shown.map(({ before, after }, index) => (
-            <div key={index} class="pair">
+            <div key={index} class="pair difference">
               <div>
                 <small>Before</small>
                 <DocumentView json={before} other={after} mark="del" />

@@ -33,7 +33,7 @@ export function Documents({ at, namespace }: { at: At; namespace: string }) {
         Compare
       </a>
       <a class="button" href={link("restore")}>
-        Restore
+        Restore collection
       </a>
       <ActionButton
         label="Download"

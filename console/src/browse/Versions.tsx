@@ -27,7 +27,7 @@ export function Versions({ request }: { request: VersionsRequest }) {
                   {operation ? (
                     <OperationBadge operation={operation} />
                   ) : (
-                    <Badge>{document ? "found" : "missing"}</Badge>
+                    <Badge>{document ? "existed" : "did not exist"}</Badge>
                   )}
                   <Instant at={{ position: at }} />
                 </div>

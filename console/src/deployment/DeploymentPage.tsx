@@ -3,6 +3,7 @@ import { deploymentApi } from "../api/deployment";
 import { service } from "../api/service";
 import { BrowseTab } from "../browse/BrowseTab";
 import { CompareTab } from "../browse/CompareTab";
+import { deploymentOf } from "../model/alerts";
 import { hostsOf } from "../model/commands";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
@@ -11,7 +12,7 @@ import { usePoll } from "../state/requests";
 import { deploymentLink, route } from "../state/route";
 import { may, type Right } from "../state/session";
 import { TimelineTab } from "../timeline/TimelineTab";
-import { Requires } from "../ui/actions";
+import { ActionButton, Requires } from "../ui/actions";
 import { Screen } from "../ui/layout";
 import { Loaded, Notice, Remarks, StateBadge, toneOf } from "../ui/status";
 import { HoldsTab } from "./HoldsTab";
@@ -45,6 +46,11 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
           title={view.name}
           badge={view.backup && <StateBadge state={view.backup.state} />}
           about={`${view.kind} · ${hostsOf(view.uri)}`}
+          actions={
+            view.state !== "active" && (
+              <ActionButton label="Start backup" right="operate" primary action={deploymentApi(name).restart} />
+            )
+          }
         >
           {view.backup?.troubles.map(({ state, reason }, index) => (
             <Notice key={index} tone={toneOf(state)}>
@@ -82,8 +88,7 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
 function OtherAlerts({ name }: { name: string }) {
   const { data = [] } = usePoll(service.alerts, null, ALERTS_POLL_MS);
   const open = data.filter(
-    ({ subject, state, ended, acknowledged }) =>
-      subject.split("/")[0] === name && !state && !ended && acknowledged === null,
+    (alert) => deploymentOf(alert) === name && !alert.state && !alert.ended && alert.acknowledged === null,
   );
   return <Remarks of={open.map(({ text }) => text)} />;
 }

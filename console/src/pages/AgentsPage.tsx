@@ -30,7 +30,7 @@ export function AgentsPage() {
       <DeploymentList
         title="Agents by deployment"
         columns={{
-          State: (row) => <StateBadge state={row.state} />,
+          Backup: (row) => <StateBadge state={row.state} />,
           Host: each((agent) => agent.host),
           Agent: each((agent) => agent.id),
           Version: each((agent) => agent.version),

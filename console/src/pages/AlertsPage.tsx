@@ -1,8 +1,10 @@
 import { useState } from "preact/hooks";
 import type { AlertView, ChannelTest } from "../../generated/api";
 import { service } from "../api/service";
+import { deploymentOf } from "../model/alerts";
 import { spaced } from "../model/format";
 import { usePoll } from "../state/requests";
+import { deploymentLink } from "../state/route";
 import { ActionButton, Dialog, DialogButton } from "../ui/actions";
 import { Field } from "../ui/fields";
 import { Card, Screen } from "../ui/layout";
@@ -12,7 +14,11 @@ import { Detailed, Message, Time, UserText } from "../ui/text";
 
 export function AlertsPage() {
   return (
-    <Screen title="Alerts" about="An alert ends by itself when its cause is gone." actions={<TestButton />}>
+    <Screen
+      title="Alerts"
+      about="An alert ends by itself when its cause is gone; that of a loss ends when you release its hold."
+      actions={<TestButton />}
+    >
       <Loaded from={usePoll(service.alerts)}>
         {(alerts) => (
           <>
@@ -34,7 +40,7 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
         id={(alert) => alert.id + (alert.ended ?? "")}
         empty={empty}
         columns={{
-          Subject: (alert) => <span class="name">{alert.subject}</span>,
+          Subject: subject,
           Kind: (alert) => spaced(alert.kind),
           Began: (alert) => <Time of={alert.begun} />,
           State: (alert) => (
@@ -63,6 +69,15 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
         }
       />
     </Card>
+  );
+}
+
+function subject(alert: AlertView) {
+  const name = deploymentOf(alert);
+  return (
+    <a class="name" href={name ? deploymentLink(name) : "#/cluster"}>
+      {alert.subject}
+    </a>
   );
 }
 

@@ -20,9 +20,9 @@ export function OverviewPage() {
         remark={(row) => row.advice}
         columns={{
           State: (row) => <StateBadge state={row.state} />,
-          "Restorable until": ({ restorable }) =>
+          "Newest point": ({ restorable }) =>
             restorable && (
-              <Detailed detail={`window of ${formatSpan(restorable.to.t - restorable.from.t)}`}>
+              <Detailed detail={`restorable ${formatSpan(restorable.to.t - restorable.from.t)} back`}>
                 <Time of={restorable.to} />
               </Detailed>
             ),
@@ -51,7 +51,9 @@ function totals(overview: Overview) {
           </Detailed>
         ),
         "Open alerts": (
-          <Detailed detail={<a href="#/alerts">Show alerts</a>}>{formatCount(overview.open_alerts)}</Detailed>
+          <Detailed detail={<a href="#/alerts">Show alerts</a>}>
+            <span data-tone={overview.open_alerts ? "bad" : undefined}>{formatCount(overview.open_alerts)}</span>
+          </Detailed>
         ),
         Space: <Detailed detail={formatGrowth(overview.storage)}>{formatSpace(overview.storage)}</Detailed>,
       }}

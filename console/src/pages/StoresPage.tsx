@@ -36,7 +36,7 @@ function totals({ storage }: Overview) {
       />
       <Card
         title="On a daemon’s host"
-        about="These commands need the store or the key files themselves. Replace the capitals."
+        about="These commands need the store or the key files themselves. Fill in the parts in capitals."
       >
         <Copyable
           label="Plan a move to another store"

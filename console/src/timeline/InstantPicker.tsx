@@ -1,8 +1,8 @@
 import { ZoomIn, ZoomOut } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { Burst } from "../../generated/api";
-import { formatTime, formatZoned, type Moment, toMs } from "../model/format";
-import { INSTANT_EXAMPLES, parseInstant } from "../model/instant";
+import { formatCount, formatTime, formatZoned, type Moment, spaced, toMs } from "../model/format";
+import { INSTANT_EXAMPLES, parseInstant, positionText } from "../model/instant";
 import { fitted, isCovered, locate, type Viewport, ZOOM_LEVELS, zoomed } from "../model/viewport";
 import { useDeployment } from "../state/deployment";
 import { timeZone } from "../state/preferences";
@@ -10,6 +10,7 @@ import { usePoll } from "../state/requests";
 import { Field } from "../ui/fields";
 import { Facts } from "../ui/layout";
 import { Badge, Loaded } from "../ui/status";
+import { UserText } from "../ui/text";
 import type { Marks } from "./Lanes";
 import { TimelineChart } from "./TimelineChart";
 
@@ -58,6 +59,7 @@ function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: numbe
     ]);
   const { moment, problem } = read(text, marks);
   const selected = moment === undefined ? undefined : toMs(moment);
+  const burst = marks.bursts?.find(({ before }) => positionText(before) === text);
   const length = viewport[1] - viewport[0];
   const zoom = (to: number) => setViewport(zoomed(viewport, to, selected ?? viewport[0] + length / 2));
   return (
@@ -89,6 +91,10 @@ function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: numbe
               of={{
                 Local: formatZoned(moment, "local"),
                 UTC: formatTime(moment, "utc"),
+                "Just before": burst && (
+                  <UserText>{`${formatCount(burst.count)} × ${spaced(burst.operation)} in ${burst.namespace}`}</UserText>
+                ),
+                Includes: typeof moment === "number" && "all changes of that second",
                 State: isCovered(moment, restorable) ? (
                   <Badge tone="good">restorable</Badge>
                 ) : (

@@ -46,7 +46,7 @@ export function TimelineTab() {
       {mayRead && (
         <Card
           title="Changes"
-          about="Drops, renames and the largest bursts. Each action starts from the instant before the change."
+          about="Drops, renames and the largest bursts, by default of the last hour. Each action starts from the instant before the change."
         >
           <ChangeSearch onSearch={searchAgain} />
           <Loaded from={changes.busy ? { busy: true, retry: changes.retry } : changes}>
@@ -88,8 +88,8 @@ function ReplicaSets() {
               )}
             </>
           ),
-          "Restorable from": (set) => <Time of={set.restorable?.from} />,
-          "Restorable until": (set) => <Time of={set.restorable?.to} />,
+          "Oldest point": (set) => <Time of={set.restorable?.from} />,
+          "Newest point": (set) => <Time of={set.restorable?.to} />,
           Lag: (set) => (set.lag_seconds === null ? null : formatSpan(set.lag_seconds)),
           Space: (set) => formatSpace(set.storage),
         }}

@@ -53,7 +53,7 @@ export function Bursts({ bursts }: { bursts: Burst[] }) {
       label="Changes"
       rows={bursts.toSorted((a, b) => comparePositions(b.first, a.first))}
       id={(burst) => positionText(burst.first) + burst.operation + burst.namespace}
-      empty="Nothing changed in this time."
+      empty="No change was found. To search further back, enter a time such as -2d under Since."
       actions={actions}
       columns={{
         Time: ({ first, last }) => (
