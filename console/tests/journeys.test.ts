@@ -87,6 +87,9 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.open("deployments/shop/restore");
     await user.sees("needs the right to restore");
     await assert.rejects(servers.call("POST", "deployments/shop/namespaces", { at: "latest" }, key), /403/);
+    await user.open("cluster");
+    await user.sees("Add a daemon");
+    assert.equal(await user.page.getByText(/doctor|support bundle/).count(), 0);
   });
 
   journey("a key that stops being valid signs out", async (user) => {
@@ -115,5 +118,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.sees("<b>until Monday</b>", user.row(name, "acknowledged"));
     const alerts = await servers.call<AlertView[]>("GET", "alerts");
     assert.equal(alerts.find(({ subject, ended }) => subject === name && !ended)?.acknowledged, "<b>until Monday</b>");
+    await user.follow(name, user.row(name, "acknowledged"));
+    await user.find("button", "Start backup").waitFor();
   });
 }

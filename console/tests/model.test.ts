@@ -3,10 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { SnapshotView } from "../generated/api";
-import { restoreCommand } from "../src/model/commands";
+import { haveCommonHost, restoreCommand } from "../src/model/commands";
 import { fieldsOf } from "../src/model/document";
 import { instantText, parseInstant } from "../src/model/instant";
-import { isLastSound, lostRanges } from "../src/model/losses";
+import { isLastSound, lostPoints, lostRanges } from "../src/model/losses";
 import { gapsOf } from "../src/model/viewport";
 
 process.env.TZ = "Europe/Berlin";
@@ -77,5 +77,20 @@ test("instants are lost with the first snapshot of a range, and with that of a r
   assert.deepEqual(
     [snapshots, snapshots.slice(0, 1)].map((all) => isLastSound(all, "sync")),
     [false, true],
+  );
+});
+
+test("a snapshot outside the window takes its instant with it", () => {
+  const own = { replica_set: "shop/rs0", incarnation: 1 };
+  const snapshots = [5, 6, 20].map((t) => ({ ...own, id: `at${t}`, at: { t, i: 1 } }) as SnapshotView);
+  const timeline = { ranges: [{ ...own, range: range(10, 30) }], snapshots, whole_cluster: [] };
+  assert.deepEqual(lostPoints(timeline, ["at5", "at20"]), [snapshots[0]]);
+});
+
+test("a target is the source if they have a host in common", () => {
+  const targets = ["mongodb://ann:pw@DB2:27017/?w=1", "mongodb://db2:27018/", "archive"];
+  assert.deepEqual(
+    targets.map((uri) => haveCommonHost(uri, "mongodb://***@db1,db2/")),
+    [true, false, false],
   );
 });

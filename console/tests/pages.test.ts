@@ -17,13 +17,7 @@ after(shop.stop);
 await shop.add("shop");
 
 function asAdmin(name: string, act: (user: User) => Promise<void>) {
-  test(name, () =>
-    shop.visit("mouse", async (user) => {
-      await user.signIn(servers.adminKey);
-      await user.sees("Open alerts");
-      await act(user);
-    }),
-  );
+  test(name, () => shop.visitAsAdmin(act));
 }
 
 async function downloaded(user: User, button: string) {
@@ -160,7 +154,7 @@ asAdmin("a snapshot is taken, kept, and deleted with the warning of the command 
     .evaluateAll((times: HTMLTimeElement[]) => times.map((time) => time.dateTime));
   assert.deepEqual(shown.map(toMs), [from, before].map(toMs));
   await user.type(`Type ${id} to confirm`, "yes");
-  assert.equal(await user.page.locator("dialog form:invalid").count(), 1);
+  assert.ok(await user.isHeldBack());
   await user.confirm(id);
   await user.submit("Delete");
   assert.ok((await snapshots()).every((snapshot) => snapshot.id !== id));
@@ -172,8 +166,10 @@ asAdmin("a schedule is previewed before it is saved", async (user) => {
   await user.type("Aligned to (HH:MM)", "03:17");
   await user.type("Point-in-time window (hours)", "12");
   await user.sees("The window shrinks to 12 hours.");
-  assert.equal(await user.page.locator("li", { hasText: ":17:00" }).count(), 10);
+  await user.page.locator("li", { hasText: ":17:00" }).nth(9).waitFor();
   assert.equal(await reference(), "00:00");
+  assert.ok(await user.isHeldBack());
+  await user.confirm("shop");
   await user.press("Save schedule");
   await user.sees("The schedule is saved.");
   assert.equal(await reference(), "03:17");
@@ -236,6 +232,8 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped coll
   );
   await user.follow("shop");
   await user.sees(loss.text.replaceAll("`", ""));
+  await user.page.locator("svg .loss").last().click();
+  await user.sees(/× (drop|delete) in /, user.page.locator(".readout"));
   await user.follow("Restore", user.row("logs.events", "drop"));
   await user.next("What");
   assert.ok(await user.find("checkbox", "events").isChecked());

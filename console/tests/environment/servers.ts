@@ -1,11 +1,12 @@
 // A real mongod, daemon and agent, in a temporary folder.
 
 import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { MongoClient } from "mongodb";
@@ -45,12 +46,16 @@ async function freePort() {
 
 export class Servers {
   private readonly folder = mkdtempSync(join(tmpdir(), "headwater-console-"));
-  private readonly headwater = variable("HEADWATER_BIN");
+  private readonly headwater = join(this.folder, "headwater");
   private readonly children: ChildProcess[] = [];
   private readonly clients: MongoClient[] = [];
+  private masterKeys = "";
+  private daemonLog = "";
   url = "";
 
   constructor() {
+    // Copied commands call the program by this name, whatever that of the file is.
+    symlinkSync(resolve(variable("HEADWATER_BIN")), this.headwater);
     process.on("exit", () => this.kill());
   }
 
@@ -62,6 +67,7 @@ export class Servers {
     const port = String(await freePort());
     mkdirSync(join(this.folder, port));
     const flags = ["--port", port, "--dbpath", port, "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"];
+    flags.push("--setParameter=enableTestCommands=1");
     if (replicaSet) flags.push("--replSet", replicaSet, "--setParameter=periodicNoopIntervalSecs=1");
     this.spawn(variable("HEADWATER_TEST_MONGOD"), flags, { LD_LIBRARY_PATH: process.env.HEADWATER_TEST_LIBRARIES });
     const host = `127.0.0.1:${port}`;
@@ -72,14 +78,43 @@ export class Servers {
     const admin = client.db("admin");
     if (replicaSet) await admin.command({ replSetInitiate: { _id: replicaSet, members: [{ _id: 0, host }] } });
     await eventually("a primary", async () => (await admin.command({ hello: 1 })).isWritablePrimary);
-    return { client, host, uri: `mongodb://${host}/${replicaSet ? `?replicaSet=${replicaSet}` : ""}` };
+    /** Switches a fail point on, and returns the function that switches it off. */
+    async function failPoint(configureFailPoint: string, data = {}) {
+      await admin.command({ configureFailPoint, mode: "alwaysOn", data });
+      return () => admin.command({ configureFailPoint, mode: "off" });
+    }
+    return { client, host, failPoint, uri: `mongodb://${host}/${replicaSet ? `?replicaSet=${replicaSet}` : ""}` };
   }
 
   async startDaemon() {
     const address = `127.0.0.1:${await freePort()}`;
     this.url = `http://${address}`;
-    this.spawn(this.headwater, ["daemon", "--dir", "node", "--listen", address]);
+    this.addMasterKey("first");
+    this.daemonLog = this.spawnDaemon("node", address);
     await eventually("the daemon", () => this.call("GET", "status"));
+  }
+
+  async joinDaemon() {
+    const port = await freePort();
+    this.spawnDaemon(
+      `node-${port}`,
+      `127.0.0.1:${port}`,
+      "--join",
+      new URL(this.url).host,
+      "--cluster-key",
+      "node/cluster.key",
+    );
+  }
+
+  /** Makes a new master key the current one. */
+  addMasterKey(name: string) {
+    this.masterKeys = `${name} ${randomBytes(32).toString("hex")}\n${this.masterKeys}`;
+    writeFileSync(join(this.folder, "master.keys"), this.masterKeys, { mode: 0o600 });
+  }
+
+  /** How often the first daemon has logged a text. */
+  logged(text: string) {
+    return readFileSync(this.daemonLog, "utf8").split(text).length - 1;
   }
 
   async startAgent(deployments: string[]) {
@@ -100,7 +135,7 @@ export class Servers {
 
   /** Runs a command line as a user would paste it, and returns its JSON. */
   async shell<T>(line: string): Promise<T> {
-    const env = { PATH: dirname(this.headwater), HOME: this.folder, HEADWATER_KEY_FILE: "node/admin.key" };
+    const env = { PATH: this.folder, HOME: this.folder, HEADWATER_KEY_FILE: "node/admin.key" };
     const { stdout } = await promisify(execFile)("/bin/sh", ["-c", `${line} --output json`], { cwd: this.folder, env });
     return JSON.parse(stdout);
   }
@@ -126,9 +161,17 @@ export class Servers {
     return this.children.filter((child) => child.kill("SIGKILL"));
   }
 
+  private spawnDaemon(dir: string, address: string, ...flags: string[]) {
+    const shared = ["--store", `file:${this.folder}/store`, "--master-key-file", "master.keys"];
+    return this.spawn(this.headwater, ["daemon", "--dir", dir, "--listen", address, ...shared, ...flags]);
+  }
+
+  /** Returns the path of the log. */
   private spawn(program: string, flags: string[], variables = {}) {
-    const log = openSync(join(this.folder, `${this.children.length}.log`), "a");
+    const path = join(this.folder, `${this.children.length}.log`);
+    const log = openSync(path, "a");
     const env = { HOME: this.folder, ...variables };
     this.children.push(spawn(program, flags, { cwd: this.folder, env, stdio: ["ignore", log, log] }));
+    return path;
   }
 }

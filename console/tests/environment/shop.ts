@@ -42,6 +42,12 @@ export async function startShop() {
       await servers.stored(name, source.client);
     },
     visit: (device: Device, act: (user: User) => Promise<void>) => visit(browser, servers.url, device, act),
+    visitAsAdmin: (act: (user: User) => Promise<void>) =>
+      visit(browser, servers.url, "mouse", async (user) => {
+        await user.signIn(servers.adminKey);
+        await user.sees("Open alerts");
+        await act(user);
+      }),
     stop: () => Promise.all([browser.close(), servers.stop()]),
   };
 }

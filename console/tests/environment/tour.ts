@@ -71,6 +71,12 @@ export async function tour(
   await stop("snapshot-deletion", () => user.press("Delete"));
   await stop("calendar", press("Close"), press("Calendar"));
   for (const name of ["schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
-  for (const name of ["restores", "alerts", "cluster", "agents", "stores", "keys", "audit"])
+  for (const name of ["restores", "alerts", "agents", "stores", "keys", "audit"])
     await stop(name, () => user.open(name));
+  await stop(
+    "cluster",
+    () => user.open("cluster"),
+    press("Run doctor"),
+    () => user.sees("tests found"),
+  );
 }

@@ -134,8 +134,13 @@ export class User {
     return this.page.locator(".loading").first().waitFor({ state: "detached" });
   }
 
-  shownCommand() {
-    return this.find("figure", "The same on the command line").locator("code").innerText();
+  /** Whether the browser would refuse to send a form, since a confirmation is missing. */
+  async isHeldBack() {
+    return (await this.page.locator("form:invalid").count()) > 0;
+  }
+
+  shownCommand(label = "The same on the command line") {
+    return this.find("figure", label).locator("code").innerText();
   }
 
   private async tabTo(control: Locator) {
