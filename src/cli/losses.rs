@@ -57,16 +57,7 @@ pub struct Lost {
 /// and none before a repair gives an instant after it.
 pub fn lost(timeline: &Timeline, going: &[&SnapshotId]) -> Vec<Lost> {
     let of_range = |range: &TimelineRange| {
-        let is_in_range = |view: &&SnapshotView| {
-            // The snapshot of a sharded cluster carries the incarnation of its first member only.
-            let is_of = view.replica_set == range.replica_set && view.incarnation == range.incarnation
-                || view.members.contains(&range.replica_set);
-            let is_within = view
-                .at
-                .is_some_and(|at| (range.range.from..=range.range.to).contains(&at));
-            view.complete && is_of && is_within
-        };
-        let own = timeline.snapshots.iter().filter(is_in_range);
+        let own = timeline.snapshots.iter().filter(|view| is_in_range(view, range));
         let (gone, staying): (Vec<_>, Vec<_>) = own.partition(|view| going.contains(&&view.id));
         let repairs = gone
             .iter()
@@ -89,13 +80,44 @@ pub fn lost(timeline: &Timeline, going: &[&SnapshotId]) -> Vec<Lost> {
         lost.dedup_by_key(|lost| lost.before);
         lost
     };
-    timeline.ranges.iter().flat_map(of_range).collect()
+    // A snapshot that is older than the oplog is the only way to its instant.
+    let alone = |view: &SnapshotView| {
+        let is_lost = going.contains(&&view.id)
+            && view.complete
+            && view.damaged.is_none()
+            && !timeline.ranges.iter().any(|range| is_in_range(view, range));
+        view.at.filter(|_| is_lost).map(|at| Lost {
+            replica_set: view.replica_set.clone(),
+            from: at,
+            to: Some(at),
+            before: None,
+        })
+    };
+    timeline
+        .snapshots
+        .iter()
+        .filter_map(alone)
+        .chain(timeline.ranges.iter().flat_map(of_range))
+        .collect()
+}
+
+fn is_in_range(view: &SnapshotView, range: &TimelineRange) -> bool {
+    // The snapshot of a sharded cluster carries the incarnation of its first member only.
+    let is_of = view.replica_set == range.replica_set && view.incarnation == range.incarnation
+        || view.members.contains(&range.replica_set);
+    let is_within = view
+        .at
+        .is_some_and(|at| (range.range.from..=range.range.to).contains(&at));
+    view.complete && is_of && is_within
 }
 
 /// The same, as a sentence.
 pub fn lost_text(lost: &[Lost]) -> String {
     let one = |lost: &Lost| {
         let until = match (lost.to, lost.before) {
+            (Some(to), _) if to == lost.from => {
+                return format!("{} at {}", lost.replica_set, restore_point::position(to));
+            }
             (_, Some(before)) => format!("before {}", restore_point::position(before)),
             (to, None) => to.map_or_else(|| "its end".to_owned(), restore_point::position),
         };
@@ -178,7 +200,7 @@ mod tests {
         let timeline: Timeline = serde_json::from_value(serde_json::json!({
             "ranges": [{ "replica_set": "shop/rs0", "incarnation": 1, "range": { "from": { "t": 10, "i": 1 }, "to": { "t": 50, "i": 1 } } }],
             "snapshots": [snapshot("a", 10, same()), snapshot("b", 20, same()), snapshot("c", 30, same()),
-                snapshot("r", 25, serde_json::json!({ "reason": "repair" }))],
+                snapshot("old", 5, same()), snapshot("r", 25, serde_json::json!({ "reason": "repair" }))],
         }))
         .unwrap();
         let lost = |ids: &[&str]| {
@@ -187,6 +209,7 @@ mod tests {
         };
         assert!(lost(&["b", "c"]).starts_with("Every instant"));
         assert!(lost(&["a"]).contains("from 1970-01-01T00:00:10Z (10,1) to before 1970-01-01T00:00:20Z (20,1)"));
+        assert!(lost(&["old"]).contains("shop/rs0 at 1970-01-01T00:00:05Z (5,1)"));
         assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z (30,1)"));
         assert!(lost(&["a", "b", "r", "c"]).contains("to 1970-01-01T00:00:50Z (50,1)"));
     }
