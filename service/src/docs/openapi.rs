@@ -97,8 +97,9 @@ fn operation(endpoint: &Endpoint) -> Value {
 /// `snapshotTake` for the action `snapshot take`, and `livez` for the path `/livez`.
 fn operation_id(endpoint: &Endpoint) -> String {
     let name = match endpoint.right {
-        Some(_) => endpoint.action,
-        None => endpoint.path.rsplit('/').next().unwrap_or_default(),
+        // `open` has two routes, and an id must be unique.
+        Some(_) if endpoint.action != "open" => endpoint.action,
+        _ => endpoint.path.rsplit('/').next().unwrap_or_default(),
     };
     let mut id = String::new();
     for part in name.split([' ', '.']) {
