@@ -37,6 +37,12 @@ async fn commands_get_the_answers_of_the_source_byte_for_byte_or_are_refused_by_
     for line in lines("data.txt")? {
         server.command("shop", &written(&line)?).await?;
     }
+    for line in [
+        "create: 'names', collation: {locale: 'sv'}",
+        "insert: 'names', documents: [{_id: 1}]",
+    ] {
+        server.command("swedish", &written(line)?).await?;
+    }
     let opened = open_present(&source, &headwater).await?;
     let (mut wire, mut wrong) = (opened.wire().await?, Vec::new());
     for line in lines("questions.txt")? {
@@ -49,6 +55,18 @@ async fn commands_get_the_answers_of_the_source_byte_for_byte_or_are_refused_by_
             (Ok(wanted), Ok(found)) => wrong.push(format!("{line}\n  server {wanted}\n  open   {found}")),
             (wanted, found) => wrong.push(format!("{line}\n  {:?}\n  {:?}", wanted.err(), found.err())),
         }
+    }
+    // A collation that is not supported stops only the reads that may need it.
+    for (line, is_answered) in [
+        ("find: 'names'", true),
+        ("count: 'names'", true),
+        ("find: 'names', sort: {a: 1}", false),
+    ] {
+        assert_eq!(
+            is_done(&wire.ask("swedish", &written(line)?).await?),
+            is_answered,
+            "{line}"
+        );
     }
     for line in lines("refusals.txt")? {
         let parts: Vec<_> = line.split(" | ").collect();
