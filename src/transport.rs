@@ -91,7 +91,10 @@ impl Inner {
             request = request.header(name, said);
         }
         let sent = request.body(body).send().await;
-        let sent = sent.map_err(|error| failed(innermost(&error)))?;
+        let sent = sent.map_err(|error| match is_refused(&error) {
+            true => TransportError::Refused(peer),
+            false => failed(innermost(&error)),
+        })?;
         let status = sent.status();
         let seal = sent.headers().get(internal::SEAL).and_then(|seal| seal.to_str().ok());
         let seal = seal.map(str::to_owned);
@@ -113,6 +116,12 @@ impl Inner {
             ))),
         }
     }
+}
+
+/// Whether a refused connection is among the causes of an error.
+fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+    let kind = error.downcast_ref().map(std::io::Error::kind);
+    kind == Some(std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refused)
 }
 
 /// The message of a refusal, for the log only: it is not sealed, so it may be forged.
@@ -176,5 +185,20 @@ mod tests {
         let error = answer.unwrap_err().to_string();
         assert!(error.contains(&address) && error.contains("--cluster-key"), "{error}");
         assert_eq!(*transport.0.refusing(), BTreeSet::from([address]));
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_is_distinguished_from_a_broken_connection() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let transport = HttpTransport::new(Host::real().unwrap(), ClusterKey::new("ours"), None).unwrap();
+        transport
+            .addresses()
+            .know([(2, socket.local_addr().unwrap().to_string())]);
+        assert_eq!(transport.call(2, 1, Vec::new()).await, Err(TransportError::Refused(2)));
+        let listener = socket.listen(1).unwrap();
+        let close = async { drop(listener.accept().await) };
+        let (answer, ()) = tokio::join!(transport.call(2, 1, Vec::new()), close);
+        assert!(matches!(answer, Err(TransportError::Unreachable { .. })), "{answer:?}");
     }
 }

@@ -250,6 +250,12 @@ impl Control {
         self.members.enable_elections();
     }
 
+    /// Stands for election without waiting for the election timeout, because the leader has ended. The `supporters` have
+    /// lower numbers than this member, and are a majority only together with it, so that none of them wins first.
+    pub async fn replace_leader(&self, lost: NodeId, supporters: &[NodeId]) {
+        self.members.replace_leader(lost, supporters).await;
+    }
+
     /// The server that answers calls from other members.
     pub fn server(&self) -> Arc<dyn Serve> {
         self.server.clone()

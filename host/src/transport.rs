@@ -8,6 +8,9 @@ pub enum TransportError {
     /// No address is known for the peer.
     #[error("peer {0} is unknown; it may have left the cluster")]
     UnknownPeer(u64),
+    /// The peer's port refused the connection: no process listens there, or a firewall rejects this caller.
+    #[error("peer {0} does not answer: its port refuses connections")]
+    Refused(u64),
     /// The peer could not be reached, or the connection broke.
     #[error("peer {peer} does not answer: {reason}")]
     Unreachable {

@@ -13,7 +13,7 @@ use headwater_host::{Host, Transport, TransportError};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 
 use crate::names::DAEMONS;
-use crate::network::{Answer, Peer, Request, Socket};
+use crate::network::{Answer, NoReply, Peer, Request, Socket};
 use crate::oracle::level::Readable;
 use crate::process::KillSwitch;
 use crate::trace;
@@ -113,6 +113,7 @@ impl DaemonWire {
                 return Ok(body.into());
             }
             Ok(Answer { status, .. }) => format!("it answers with status {status}"),
+            Err(NoReply::Refused) => return Err(TransportError::Refused(peer)),
             Err(silence) => format!("{silence:?}"),
         };
         Err(TransportError::Unreachable { peer, reason })

@@ -19,13 +19,12 @@ impl Backup {
         let state = node.ctx.control.state();
         let (voters, leader) = (node.ctx.control.voters(), node.ctx.control.leader());
         let (looks, programs, said) = (node.node_health(), node.programs(), node.failure_detector.programs());
-        let lost_ms = node.ctx.tuning.node_timeouts.lost_ms;
         let nodes = state.nodes.iter().map(|(id, known)| {
             let sight = looks.get(id).copied().unwrap_or_default();
             NodeView {
                 id: id.0,
                 address: known.address.clone(),
-                answers: sight.silent_ms < lost_ms,
+                answers: !sight.is_lost(node.ctx.tuning.node_timeouts),
                 silent_ms: sight.silent_ms,
                 voter: voters.contains(id),
                 leader: leader == Some(*id),

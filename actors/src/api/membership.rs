@@ -122,7 +122,7 @@ impl Backup {
         if state.nodes.len() < 2 {
             return;
         }
-        let mut sights = node.failure_detector.of(state.nodes.keys().copied());
+        let mut sights = node.node_health();
         sights.remove(&node.id());
         for command in placement::plan(&state, &sights, node.ctx.tuning.node_timeouts) {
             if let Command::Assign { set, .. } = &command

@@ -65,6 +65,7 @@ impl Backup {
                     leaving: node.leaving.load(Ordering::SeqCst),
                     program: Some(node.ctx.tuning.program),
                     directories: node.disks.of(node.id()),
+                    refusing: node.failure_detector.refusing(),
                 })
             }
             PeerRequest::Open(set, request) => value(node.set(&set).await?.open_stream(request).await?),

@@ -49,6 +49,8 @@ async fn lead(node: Weak<Node>) {
             node.drive_checkpoints().await;
             node.finish_membership_change().await;
             node.remove_unknown_members().await;
+        } else {
+            node.replace_refusing_leader().await;
         }
         drop(node);
         tokio::time::sleep(EVERY).await;
@@ -62,6 +64,20 @@ impl Node {
         let mut leading = self.leading.lock();
         *leading = leads.then(|| leading.unwrap_or_else(Instant::now));
         leading.map(|since| since.elapsed())
+    }
+
+    /// Stands for election if the leader's port refuses a majority. Only the last node of that majority does so.
+    async fn replace_refusing_leader(&self) {
+        let control = &self.ctx.control;
+        let voters = control.voters();
+        if let Some(leader) = control.leader()
+            && let Some(refused) = self.failure_detector.refused_majority(leader, self.id(), &voters)
+            && refused.last() == Some(&self.id())
+            && !self.leaving.load(Ordering::SeqCst)
+        {
+            tracing::warn!(%leader, "the leader's port refuses connections: this node stands for election");
+            control.replace_leader(leader, &refused[..voters.len() / 2]).await;
+        }
     }
 
     /// Finishes a membership change that another leader began. While it is open, a majority of both the old and the new
@@ -117,6 +133,13 @@ impl Node {
     pub(crate) fn node_health(&self) -> BTreeMap<NodeId, NodeHealth> {
         let state = self.ctx.control.state();
         let mut sights = self.failure_detector.of(state.nodes.keys().copied());
+        let voters = self.ctx.control.voters();
+        for (id, sight) in &mut sights {
+            sight.refusing = self
+                .failure_detector
+                .refused_majority(*id, self.id(), &voters)
+                .is_some();
+        }
         if let Some(own) = sights.get_mut(&self.id()) {
             own.silent_ms = 0;
             own.leaving = self.leaving.load(Ordering::SeqCst);
@@ -126,10 +149,10 @@ impl Node {
 
     /// The programs of the nodes that answer, including this one's.
     pub(crate) fn programs(&self) -> BTreeMap<NodeId, Program> {
-        let (looks, lost_ms) = (self.node_health(), self.ctx.tuning.node_timeouts.lost_ms);
+        let (looks, timeouts) = (self.node_health(), self.ctx.tuning.node_timeouts);
         let mut programs = self.failure_detector.programs();
         programs.insert(self.id(), self.ctx.tuning.program);
-        programs.retain(|id, _| looks.get(id).is_some_and(|sight| sight.silent_ms < lost_ms));
+        programs.retain(|id, _| looks.get(id).is_some_and(|sight| !sight.is_lost(timeouts)));
         programs
     }
 

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_cluster::{Command, NodeId, Program, Response};
+use headwater_cluster::{Command, NodeId, Response};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
 use crate::base::submit::submit;
 use crate::node::Node;
-use crate::node::rpc::{PeerRequest, Pong, ask};
+use crate::node::rpc::{self, PeerRequest, Pinged, ask};
 
 /// How often the control state is read if no change is signalled.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
@@ -149,12 +149,15 @@ async fn ping(node: Weak<Node>, peer: NodeId) {
     let Some((transport, own)) = node.upgrade().map(|node| (node.ctx.control.transport(), node.id())) else {
         return;
     };
-    let pong: Result<Pong, Refusal> = ask(transport.as_ref(), peer, &PeerRequest::Ping(own), &[], PING_PATIENCE).await;
-    if let (Some(node), Ok(pong)) = (node.upgrade(), pong) {
-        let lost_ms = node.ctx.tuning.node_timeouts.lost_ms;
-        let program = pong.program.unwrap_or(Program::FIRST);
-        node.failure_detector
-            .ping_answered(peer, pong.leaving, program, lost_ms);
-        node.disks.report(peer, pong.directories);
+    let pinged = rpc::ping(transport.as_ref(), own, peer, PING_PATIENCE).await;
+    let Some(node) = node.upgrade() else { return };
+    match pinged {
+        Some(Pinged::Answered(pong)) => {
+            let lost_ms = node.ctx.tuning.node_timeouts.lost_ms;
+            node.failure_detector.ping_answered(peer, &pong, lost_ms);
+            node.disks.report(peer, pong.directories);
+        }
+        Some(Pinged::Refused) => node.failure_detector.ping_refused(peer),
+        None => {}
     }
 }

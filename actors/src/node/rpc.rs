@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::{NodeId, Program};
-use headwater_host::Transport;
+use headwater_host::{Transport, TransportError};
 use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, Refusal, RefusalKind, SourceTrial, SyncEnd};
 use serde::de::DeserializeOwned;
@@ -88,6 +88,9 @@ pub struct Pong {
     /// The directories that it writes to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<Directory>,
+    /// The nodes whose ports refuse its connections; Headwater 0.1.0 names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refusing: Vec<NodeId>,
 }
 
 /// The answer to a node that joins.
@@ -115,22 +118,46 @@ pub async fn ask<T: DeserializeOwned>(
     frame: &[u8],
     patience: Duration,
 ) -> Result<T, Refusal> {
-    let json = serde_json::to_vec(ask).map_err(Refusal::internal)?;
-    let mut body = Vec::with_capacity(4 + json.len() + frame.len());
-    body.extend((json.len() as u32).to_le_bytes());
-    body.extend(json);
-    body.extend(frame);
-    let unavailable = |why: String| Refusal::new(RefusalKind::Unavailable, why);
     let kind = if matches!(ask, PeerRequest::Join(..)) {
         KIND_JOIN
     } else {
         KIND
     };
-    let answer = tokio::time::timeout(patience, transport.call(peer.0, kind, body)).await;
+    let answer = tokio::time::timeout(patience, transport.call(peer.0, kind, encode(ask, frame)?)).await;
     let answer = answer
         .map_err(|_| unavailable(format!("node {peer} does not answer in time")))?
         .map_err(|e| unavailable(e.to_string()))?;
-    match serde_json::from_slice(&answer) {
+    decode(peer, &answer)
+}
+
+/// What a ping has shown.
+pub(crate) enum Pinged {
+    Answered(Pong),
+    /// The node's port refused the connection.
+    Refused,
+}
+
+/// Pings `peer`; `None` if that shows nothing within `patience`.
+pub(crate) async fn ping(transport: &dyn Transport, own: NodeId, peer: NodeId, patience: Duration) -> Option<Pinged> {
+    let call = transport.call(peer.0, KIND, encode(&PeerRequest::Ping(own), &[]).ok()?);
+    match tokio::time::timeout(patience, call).await.ok()? {
+        Ok(answer) => decode(peer, &answer).ok().map(Pinged::Answered),
+        Err(TransportError::Refused(_)) => Some(Pinged::Refused),
+        Err(_) => None,
+    }
+}
+
+fn unavailable(why: String) -> Refusal {
+    Refusal::new(RefusalKind::Unavailable, why)
+}
+
+fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let json = serde_json::to_vec(request).map_err(Refusal::internal)?;
+    Ok([&(json.len() as u32).to_le_bytes()[..], &json[..], frame].concat())
+}
+
+fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, Refusal> {
+    match serde_json::from_slice(answer) {
         Ok(Answer::Done(done)) => Ok(done),
         Ok(Answer::Refused(refusal)) => Err(refusal),
         Err(e) => Err(unavailable(format!("the answer of node {peer} cannot be read: {e}"))),

@@ -22,6 +22,15 @@ pub struct NodeHealth {
     pub steady_ms: u64,
     /// Whether it has reported that it is about to end.
     pub leaving: bool,
+    /// Whether its port refuses the connections of a majority of the voters.
+    pub refusing: bool,
+}
+
+impl NodeHealth {
+    /// Whether the node is lost. A silent node may only be slow and gets time, but a closed port has no process.
+    pub fn is_lost(&self, timeouts: NodeTimeouts) -> bool {
+        self.refusing || self.silent_ms >= timeouts.lost_ms
+    }
 }
 
 /// When a node counts as lost, and when as steady.
@@ -46,7 +55,7 @@ impl Default for NodeTimeouts {
 fn eligible(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> BTreeMap<NodeId, usize> {
     let fit = state.nodes.iter().filter(|(id, node)| {
         let seen = sights.get(id);
-        !node.draining && seen.is_some_and(|health| !health.leaving && health.silent_ms < timeouts.lost_ms)
+        !node.draining && seen.is_some_and(|health| !health.leaving && !health.is_lost(timeouts))
     });
     fit.map(|(id, _)| {
         let owned = state.replica_sets.values().filter(|set| set.node == *id).count();

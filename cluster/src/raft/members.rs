@@ -8,6 +8,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use headwater_host::{Host, Transport};
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -143,6 +144,23 @@ impl Members {
         }
     }
 
+    async fn ask_to_stand(&self, member: u64) -> Result<(), CallError> {
+        let peer = Peer::new(self.transport.clone(), member);
+        peer.call(Kind::Elect, &(), Duration::from_secs(1)).await
+    }
+
+    /// A follower refuses its vote while the lease of its leader lasts, but a candidate does not. So the supporters
+    /// stand first, and then this member. It wins, because within a term openraft prefers the higher number. If its log
+    /// is behind, a supporter wins after the election timeout.
+    pub(crate) async fn replace_leader(&self, lost: NodeId, supporters: &[NodeId]) {
+        let asked = try_join_all(supporters.iter().map(|member| self.ask_to_stand(member.0))).await;
+        let leader = self.raft.metrics().borrow().current_leader;
+        if asked.is_ok() && leader == Some(lost.0) {
+            // An error means that this member has ended.
+            let _ = within(&self.host, self.raft.trigger().elect()).await;
+        }
+    }
+
     /// Lets this member lead again, after [`Members::disable_elections`].
     pub(crate) fn enable_elections(&self) {
         self.raft.runtime_config().heartbeat(true);
@@ -161,9 +179,7 @@ impl Members {
         self.raft.runtime_config().heartbeat(false);
         sleep(self.lease).await;
         for other in others {
-            let peer = Peer::new(self.transport.clone(), other);
-            let asked: Result<(), CallError> = peer.call(Kind::Elect, &(), Duration::from_secs(1)).await;
-            if asked.is_ok() {
+            if self.ask_to_stand(other).await.is_ok() {
                 break;
             }
         }

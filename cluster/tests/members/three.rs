@@ -29,6 +29,24 @@ async fn three_members_elect_replicate_lose_the_leader_and_agree_when_it_is_back
     trio.converge(41).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_ended_is_replaced_before_any_election_timeout() {
+    let mut trio = Trio::start(|settings| settings).await;
+    for n in 0..3 {
+        let (leader, _) = trio.submit(add_key(n)).await;
+        trio.converge(n as usize + 1).await;
+        trio.kill(leader, n);
+        let left: Vec<NodeId> = trio.members.keys().copied().collect();
+        trio.members[&left[1]].control.replace_leader(leader, &left[..1]).await;
+        // Virtual time: a fifth of the lease.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for member in trio.members.values() {
+            assert_eq!(member.control.leader(), Some(left[1]));
+        }
+        trio.boot(leader).await;
+    }
+}
+
 #[tokio::test]
 async fn nothing_acknowledged_is_lost_when_all_lose_power_again_and_again() {
     let mut trio = Trio::start(|settings| settings).await;

@@ -79,7 +79,8 @@ fn everything_stays_while_all_is_well() {
 fn what_a_lost_a_leaving_or_a_drained_node_owns_is_spread_over_the_others() {
     let silent = with(1, |health| health.silent_ms = 2000);
     let leaving = with(1, |health| health.leaving = true);
-    for sights in [&silent, &leaving] {
+    let refusing = with(1, |health| health.refusing = true);
+    for sights in [&silent, &leaving, &refusing] {
         assert_eq!(after(&owning([4, 1, 0]), sights), ([0, 3, 2], 4));
     }
     assert_eq!(

@@ -442,8 +442,7 @@ pub(super) mod tests {
         for (silent_ms, want) in [(300_000, vec![]), (300_001, vec!["node_down"])] {
             let sight = NodeHealth {
                 silent_ms,
-                steady_ms: 0,
-                leaving: false,
+                ..NodeHealth::default()
             };
             let inputs = AlertInputs {
                 nodes: [(NodeId(2), sight)].into(),
