@@ -1,5 +1,5 @@
 //! Measures how long no daemon continues a head after its owner was killed: `cargo xtask failover [RUNS]` runs this in
-//! release.
+//! release. In at least every second run the owner is also the leader.
 
 use std::time::{Duration, Instant};
 
@@ -23,9 +23,10 @@ async fn main() -> Result<()> {
         .context("a number of runs")?;
     let sizes: Vec<f64> = arguments.map(|text| text.parse()).collect::<Result<_, _>>()?;
     println!(
-        "| data | runs | kill → another head caught up: p50 | max | kill → another leader: p50 | max | ingest stall: max |"
+        "| data | runs | kill → another head caught up: p50 | max | p50 if it was the leader \
+         | kill → another leader: p50 | max | ingest stall: max |"
     );
-    println!("|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     for gigabytes in if sizes.is_empty() { vec![0.01, 3.0] } else { sizes } {
         measure(runs, gigabytes).await?;
     }
@@ -52,7 +53,11 @@ async fn measure(runs: usize, gigabytes: f64) -> Result<()> {
     trio.until("the initial sync", &["status"], complete).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(9).rate(100).without_ddl()).await?;
     let (mut heads, mut leaders, mut stalls) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..runs {
+    let mut heads_of_leaders = Vec::new();
+    for run in 0..runs {
+        if run % 2 == 1 {
+            move_to_leader(&trio).await?;
+        }
         let (owner, leader) = (trio.owner().await?, trio.leader().await?);
         let old = trio.node_at(leader).await?;
         let killed = now();
@@ -69,18 +74,39 @@ async fn measure(runs: usize, gigabytes: f64) -> Result<()> {
         let applied = |status: &Value| (at(status, "/applied")? >= mark).then_some(());
         trio.until("another head", &["status"], applied).await?;
         heads.push(killed.elapsed());
+        heads_of_leaders.extend((leader == owner).then(|| killed.elapsed()));
         trio.start_daemon(owner).await?;
         trio.until_whole().await?;
     }
     workload.stop().await?;
     println!(
-        "| {gigabytes:.2} GB | {runs} | {} | {} | {} | {} | {} |",
+        "| {gigabytes:.2} GB | {runs} | {} | {} | {} | {} | {} | {} |",
         percentile(&mut heads, 50),
         percentile(&mut heads, 100),
+        percentile(&mut heads_of_leaders, 50),
         percentile(&mut leaders, 50),
         percentile(&mut leaders, 100),
         percentile(&mut stalls, 100),
     );
+    Ok(())
+}
+
+/// Drains one owner after the other, until the leader has the replica set.
+async fn move_to_leader(trio: &ThreeDaemons) -> Result<()> {
+    let (leader, mut drained) = (trio.leader().await?, Vec::new());
+    loop {
+        let owner = trio.owner().await?;
+        if owner == leader {
+            break;
+        }
+        let node = trio.node_at(owner).await?.to_string();
+        trio.commands().json(&["cluster", "drain", &node]).await?;
+        trio.until_moved_from(owner).await?;
+        drained.push(node);
+    }
+    for node in drained {
+        trio.commands().json(&["cluster", "undrain", &node]).await?;
+    }
     Ok(())
 }
 
