@@ -23,6 +23,7 @@ pub mod codec;
 pub mod command;
 pub mod control;
 pub mod identity;
+pub mod persistent_map;
 mod plan;
 mod queries;
 mod raft;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
 use crate::codec::{Shape, Stored};
+use crate::persistent_map::PersistentMap;
 use crate::records::alerts::Alert;
 use crate::records::audit::AuditEntry;
 use crate::records::checkpoints::Checkpoints;
@@ -32,11 +33,11 @@ pub struct State {
     #[serde(default, skip_serializing_if = "Level::is_first")]
     pub level: Level,
     /// Deployments by name.
-    pub deployments: BTreeMap<DeploymentName, Deployment>,
+    pub deployments: PersistentMap<DeploymentName, Deployment>,
     /// The replica sets of all deployments.
-    pub replica_sets: BTreeMap<ReplicaSetId, ReplicaSet>,
+    pub replica_sets: PersistentMap<ReplicaSetId, ReplicaSet>,
     /// Snapshots, complete or requested.
-    pub snapshots: BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
+    pub snapshots: PersistentMap<(ReplicaSetId, SnapshotId), Snapshot>,
     /// Restores by number, running or ended.
     pub restores: BTreeMap<u64, Restore>,
     /// API keys by id.
@@ -55,25 +56,25 @@ pub struct State {
     /// The highest number ever given to a node.
     pub last_node: u64,
     /// Which agent streams which deployment.
-    pub leases: BTreeMap<DeploymentName, Lease>,
+    pub leases: PersistentMap<DeploymentName, Lease>,
     /// The highest number ever given to a lease.
     pub last_lease: u64,
     /// Per incarnation whose oplog was trimmed: entries up to this position have expired, whether or not they are
     /// deleted yet.
     #[serde(rename = "oplog_floors")]
-    pub oplog_starts: BTreeMap<(ReplicaSetId, Incarnation), Optime>,
+    pub oplog_starts: PersistentMap<(ReplicaSetId, Incarnation), Optime>,
     /// Per incarnation whose oplog was trimmed between what a hold keeps and what the point-in-time window needs:
     /// entries after the first position and up to the second have expired, whether or not they are deleted yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub oplog_gaps: BTreeMap<(ReplicaSetId, Incarnation), BTreeMap<Optime, Optime>>,
     /// The state of grooms; a replica set that was never groomed has no entry.
-    pub grooms: BTreeMap<ReplicaSetId, Grooming>,
+    pub grooms: PersistentMap<ReplicaSetId, Grooming>,
     /// Checks of stored data, and the damage that they found.
-    pub integrity: BTreeMap<ReplicaSetId, Integrity>,
+    pub integrity: PersistentMap<ReplicaSetId, Integrity>,
     /// Alerts by id, open or ended.
     pub alerts: BTreeMap<String, Alert>,
     /// The audit log: the newest [`headwater_model::limits::AUDIT_KEPT`] entries and the newest reads, by number.
-    pub audit: BTreeMap<u64, AuditEntry>,
+    pub audit: PersistentMap<u64, AuditEntry>,
     /// The highest number ever given to an audit entry.
     pub last_audit: u64,
     /// How often the store of this cluster was recovered from a total loss.

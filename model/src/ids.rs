@@ -1,6 +1,7 @@
 //! Names and ids. Each has a type of its own, so that they cannot be confused.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,11 @@ fn checked(kind: &'static str, name: &str) -> Result<String, InvalidName> {
             max: limits::NAME_MAX_BYTES,
         })
     }
+}
+
+/// The first and the last of all valid names.
+fn name_bounds() -> (String, String) {
+    ("-".to_owned(), "z".repeat(limits::NAME_MAX_BYTES))
 }
 
 macro_rules! name_type {
@@ -98,6 +104,14 @@ name_type!(
     "snapshot id"
 );
 
+impl SnapshotId {
+    /// The range of all ids.
+    pub fn all() -> RangeInclusive<Self> {
+        let (first, last) = name_bounds();
+        SnapshotId(first)..=SnapshotId(last)
+    }
+}
+
 name_type!(
     /// The name of a master key, which encrypts data keys.
     MasterKeyId,
@@ -125,6 +139,16 @@ impl ReplicaSetId {
             deployment,
             set: checked("replica set name", set)?,
         })
+    }
+
+    /// The range of all replica sets that a deployment can have.
+    pub fn all_of(deployment: &DeploymentName) -> RangeInclusive<Self> {
+        let (first, last) = name_bounds();
+        let named = |set| ReplicaSetId {
+            deployment: deployment.clone(),
+            set,
+        };
+        named(first)..=named(last)
     }
 
     /// The deployment it belongs to.
@@ -296,5 +320,16 @@ mod tests {
         assert_eq!(id.to_string().parse::<ReplicaSetId>().unwrap(), id);
         assert!("shop".parse::<ReplicaSetId>().is_err());
         assert!("a/b/c".parse::<ReplicaSetId>().is_err());
+    }
+
+    #[test]
+    fn ranges_hold_every_valid_name_and_no_other_deployment() {
+        let sets = ReplicaSetId::all_of(&"shop".parse().unwrap());
+        let names = ('\0'..='\u{ff}').flat_map(|c| [1, limits::NAME_MAX_BYTES].map(|len| c.to_string().repeat(len)));
+        for id in names.filter_map(|name| SnapshotId::new(&name).ok()) {
+            assert!(SnapshotId::all().contains(&id), "{id}");
+            let holds = |name| sets.contains(&format!("{name}/{id}").parse::<ReplicaSetId>().unwrap());
+            assert_eq!(["sho", "shop", "shop-"].map(holds), [false, true, false], "{id}");
+        }
     }
 }

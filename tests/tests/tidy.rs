@@ -63,7 +63,8 @@ const FOLDERS: [(&str, Layers); 2] = [
             ("codec", &[]),
             ("records", &["codec", "text"]),
             ("command", &["codec", "records"]),
-            ("state", &["codec", "records"]),
+            ("persistent_map", &[]),
+            ("state", &["codec", "persistent_map", "records"]),
             ("queries", &["records", "state"]),
             (
                 "plan",

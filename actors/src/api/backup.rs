@@ -32,12 +32,7 @@ impl Backup {
 
     pub(crate) fn sets_of(&self, name: &DeploymentName) -> Vec<ReplicaSetId> {
         let state = self.node.ctx.control.state();
-        state
-            .replica_sets
-            .keys()
-            .filter(|id| id.deployment() == name)
-            .cloned()
-            .collect()
+        state.sets_of(name).cloned().collect()
     }
 
     pub(crate) fn only_set(&self, name: &DeploymentName) -> Result<ReplicaSetId, Refusal> {

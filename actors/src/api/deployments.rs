@@ -159,7 +159,7 @@ impl Backup {
     /// Changes a deployment by a command that needs no decision here, and shows the result.
     pub async fn change_deployment(&self, name: &DeploymentName, command: Command) -> Result<DeploymentView, Refusal> {
         submit(&self.node.ctx.control, command).await?;
-        self.node.wake_supervisors();
+        self.node.wake_supervisors(name);
         self.deployment(name).await
     }
 
@@ -172,7 +172,7 @@ impl Backup {
                 submit(control, Command::StartIncarnation { set, expected }).await?;
             }
         }
-        self.node.wake_supervisors();
+        self.node.wake_supervisors(name);
         self.deployment(name).await
     }
 }

@@ -114,7 +114,7 @@ impl Backup {
 }
 
 fn view(state: &State, name: &DeploymentName, number: u64, hold: &Hold) -> HoldView {
-    let snapshots = state.snapshots.iter().filter(|((set, _), _)| set.deployment() == name);
+    let snapshots = state.snapshots_of_deployment(name);
     let kept = snapshots.filter(|(_, snapshot)| snapshot.image.as_ref().is_some_and(|image| image.at.ts <= hold.at));
     let ids: BTreeSet<_> = kept.map(|((_, id), _)| id).collect();
     HoldView {

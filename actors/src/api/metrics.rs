@@ -298,16 +298,13 @@ impl Backup {
             }
         }
         let state = self.node.ctx.control.state();
-        let of_set = state
-            .snapshots
-            .iter()
-            .filter(|((id, _), snapshot)| id == set && snapshot.image.is_some());
+        let of_set = || state.snapshots_of(set).filter(|(_, snapshot)| snapshot.image.is_some());
         gauge(
             "headwater_set_snapshots",
             "Complete snapshots of the replica set.",
-            of_set.clone().count() as f64,
+            of_set().count() as f64,
         );
-        let shown = of_set.clone().filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        let shown = of_set().filter_map(|(_, snapshot)| snapshot.image.as_ref());
         if let Some(at) = shown.map(|image| image.at.ts.seconds()).max() {
             gauge(
                 "headwater_last_snapshot_instant_timestamp_seconds",
@@ -315,7 +312,7 @@ impl Backup {
                 f64::from(at),
             );
         }
-        if let Some(ms) = of_set.filter_map(|(_, snapshot)| snapshot.completed_ms).max() {
+        if let Some(ms) = of_set().filter_map(|(_, snapshot)| snapshot.completed_ms).max() {
             gauge(
                 "headwater_last_snapshot_timestamp_seconds",
                 "When the last snapshot was completed.",

@@ -73,7 +73,7 @@ impl Backup {
             PeerRequest::SyncSlice(set) => value(node.set(&set).await?.sync_slice(frame).await?),
             PeerRequest::SyncEnd(set, end) => {
                 let accepted = node.set(&set).await?.sync_end(end).await?;
-                node.wake_supervisors();
+                node.wake_supervisors(set.deployment());
                 value(accepted)
             }
             PeerRequest::Oplog(set) => value(node.set(&set).await?.oplog_slice(frame).await?),

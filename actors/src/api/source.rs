@@ -69,7 +69,7 @@ impl Backup {
             ending: ending.map(|(set, record)| (set.clone(), record.incarnation)).collect(),
         };
         submit(control, command).await?;
-        self.node.wake_supervisors();
+        self.node.wake_supervisors(name);
         Ok(SourceChanged {
             resync: decision.resync,
             untried: decision.untried,

@@ -57,7 +57,7 @@ impl Backup {
 
     /// Like [`Backup::snapshot_views`], for any control state, such as that after a planned change.
     pub(crate) fn snapshot_views_in(&self, state: &State, name: &DeploymentName) -> Vec<SnapshotView> {
-        let of_deployment = state.snapshots.iter().filter(|((set, _), _)| set.deployment() == name);
+        let of_deployment = state.snapshots_of_deployment(name);
         let plans: BTreeMap<ReplicaSetId, _> = self
             .sets_of(name)
             .into_iter()

@@ -77,11 +77,10 @@ impl Survey {
 
     /// The state of a deployment: the worst of its own and those of its replica sets.
     pub fn health(&self, state: &State, name: &DeploymentName, now_ms: i64) -> Health {
-        let is_there =
-            |set: &ReplicaSetId| set.deployment() == name && member_of(state, set).is_none_or(|member| !member.removed);
+        let is_there = |set: &ReplicaSetId| member_of(state, set).is_none_or(|member| !member.removed);
         let sets: Vec<&ReplicaSetStatus> = self
             .sets
-            .iter()
+            .range(ReplicaSetId::all_of(name))
             .filter(|(set, _)| is_there(set))
             .map(|(_, (status, _))| status)
             .collect();
@@ -102,11 +101,7 @@ impl Survey {
             );
         }
         let is_unseen = |set: &ReplicaSetId| is_there(set) && !self.sets.contains_key(set);
-        if let Some(refusal) = self
-            .refused
-            .as_ref()
-            .filter(|_| state.replica_sets.keys().any(is_unseen))
-        {
+        if let Some(refusal) = self.refused.as_ref().filter(|_| state.sets_of(name).any(is_unseen)) {
             all.push(Condition::hindered(now_ms, refusal.message.clone()));
         }
         if state.deployments.get(name).is_some_and(|deployment| !deployment.active) {

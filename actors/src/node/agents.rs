@@ -82,7 +82,7 @@ impl Node {
                 let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
                 return Some((name, health::of_fault(&known.fault, since_ms).into_iter().collect()));
             }
-            if state.replica_sets.keys().any(|set| set.deployment() == name) {
+            if state.sets_of(name).next().is_some() {
                 // The owners of its replica sets know whether an agent streams it.
                 return None;
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use headwater_cluster::codec::Version;
 use headwater_cluster::placement::{self, NodeHealth};
 use headwater_cluster::{Command, NodeId, Program, leases, levels};
@@ -183,13 +184,14 @@ impl Node {
 
     async fn place(&self) {
         let state = self.ctx.control.state();
-        for command in placement::plan(&state, &self.node_health(), self.ctx.tuning.node_timeouts) {
-            if let Command::Assign { set, node, .. } = &command {
+        let plan = placement::plan(&state, &self.node_health(), self.ctx.tuning.node_timeouts);
+        for command in &plan {
+            if let Command::Assign { set, node, .. } = command {
                 let from = state.replica_sets.get(set).map(|record| record.node.0);
                 tracing::info!(%set, from, to = %node, "a replica set moves to another node");
             }
-            self.submit_plan(command).await;
         }
+        self.submit_together(plan).await;
     }
 
     /// Grants the leases that are due.
@@ -197,12 +199,18 @@ impl Node {
         let Some(leading) = self.leads_for() else { return };
         let leading_ms = leading.as_millis() as u64;
         let state = self.ctx.control.state();
-        for command in leases::plan(&state, &self.known_agents(), leading_ms) {
-            if let Command::GrantLease { deployment, agent, .. } = &command {
+        let plan = leases::plan(&state, &self.known_agents(), leading_ms);
+        for command in &plan {
+            if let Command::GrantLease { deployment, agent, .. } = command {
                 tracing::info!(%deployment, agent, "an agent gets the lease of a deployment");
             }
-            self.submit_plan(command).await;
         }
+        self.submit_together(plan).await;
+    }
+
+    /// Submits independent commands at once, so that they share log entries and flushes.
+    async fn submit_together(&self, plan: Vec<Command>) {
+        join_all(plan.into_iter().map(|command| self.submit_plan(command))).await;
     }
 
     pub(crate) async fn submit_plan(&self, command: Command) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_cluster::{Command, NodeId, Response};
+use headwater_cluster::{Command, NodeId, Response, State};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
 use crate::base::submit::submit;
@@ -121,12 +121,14 @@ async fn follow(node: Weak<Node>) {
     let Some(mut changes) = node.upgrade().map(|node| node.ctx.control.watch()) else {
         return;
     };
+    // Every new owner gets a new epoch. Other changes are too frequent for a look at all replica sets.
+    let ownership = |state: &State| (state.last_epoch, state.replica_sets.len());
     while let Some(node) = node.upgrade() {
-        changes.borrow_and_update();
+        let followed = ownership(&changes.borrow_and_update());
         node.follow().await;
         drop(node);
         // Check again after a change, or after some time.
-        let _ = tokio::time::timeout(FOLLOW_EVERY, changes.changed()).await;
+        let _ = tokio::time::timeout(FOLLOW_EVERY, changes.wait_for(|state| ownership(state) != followed)).await;
         if changes.has_changed().is_err() {
             tokio::time::sleep(FOLLOW_EVERY).await;
         }

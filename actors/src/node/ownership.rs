@@ -7,7 +7,7 @@ use actix::Actor;
 use futures::future::join_all;
 use headwater_cluster::State;
 use headwater_host::ExitReason;
-use headwater_model::{Epoch, ReplicaSetId};
+use headwater_model::{DeploymentName, Epoch, ReplicaSetId};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::objects::StoreError;
 
@@ -136,9 +136,9 @@ impl Node {
         }
     }
 
-    /// Lets every supervisor read the control state at once.
-    pub fn wake_supervisors(&self) {
-        for running in self.lock().values() {
+    /// Lets the supervisors of a deployment read the control state at once.
+    pub fn wake_supervisors(&self, name: &DeploymentName) {
+        for (_, running) in self.lock().range(ReplicaSetId::all_of(name)) {
             let _ = running.supervisor.try_send(Reconcile);
         }
     }

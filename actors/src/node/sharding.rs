@@ -53,7 +53,7 @@ pub fn check_belongs(state: &State, deployment: &Deployment, set: &ReplicaSetId)
             )),
         };
     }
-    let known = state.replica_sets.keys().find(|id| id.deployment() == set.deployment());
+    let known = state.sets_of(set.deployment()).next();
     match known {
         Some(known) if known != set => conflict(format!(
             "deployment {0} protects replica set {1}, but the source now calls itself {2}; if it was renamed, `headwater \

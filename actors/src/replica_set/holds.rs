@@ -16,7 +16,7 @@ impl ReplicaSetContext {
     pub(crate) async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), Refusal> {
         let name = self.id.deployment();
         let (state, _) = self.record()?;
-        let is_one_of_several = state.replica_sets.keys().filter(|set| set.deployment() == name).count() > 1;
+        let is_one_of_several = state.sets_of(name).count() > 1;
         let hold = Hold {
             at,
             window_hours: 0,

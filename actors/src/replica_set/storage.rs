@@ -29,7 +29,7 @@ impl Written {
 
 /// What scheduled snapshots stored lately. The first one of an incarnation is left out, since it stored everything.
 fn by_snapshots(state: &State, set: &ReplicaSetId, now_ms: i64) -> Written {
-    let of_set = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let of_set = state.snapshots_of(set);
     let complete: Vec<(i64, u64, bool)> = of_set
         .filter_map(|(_, s)| Some((s.completed_ms?, s.stored_bytes, s.reason == "sync")))
         .collect();

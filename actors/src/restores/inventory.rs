@@ -11,9 +11,8 @@ use crate::replica_set::ReplicaSetContext;
 /// The images that a restore may begin with, of all incarnations, oldest first.
 pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> Vec<Base> {
     let snapshots = state
-        .snapshots
-        .iter()
-        .filter(|((id, snapshot), _)| id == set && state.damage_of(id, snapshot).is_none());
+        .snapshots_of(set)
+        .filter(|((id, snapshot), _)| state.damage_of(id, snapshot).is_none());
     let mut bases: Vec<Base> = snapshots
         .filter_map(|((_, id), snapshot)| Some(base_of(id, snapshot, snapshot.image.as_ref()?)))
         .chain(
@@ -43,7 +42,7 @@ fn base_of(id: &SnapshotId, snapshot: &Snapshot, image: &ImageRef) -> Base {
 /// checkpoint time; otherwise oplog up to that time would be needed.
 pub(super) fn base_of_restore(set: &ReplicaSetContext, image: &ImageRef) -> Result<Base, Refusal> {
     let (state, _) = set.record()?;
-    let mut snapshots = state.snapshots.iter().filter(|((of, _), _)| *of == set.id);
+    let mut snapshots = state.snapshots_of(&set.id);
     let snapshot = snapshots.find(|(_, snapshot)| snapshot.image.as_ref() == Some(image));
     Ok(match snapshot {
         Some(((_, id), snapshot)) => base_of(id, snapshot, image),
@@ -102,7 +101,7 @@ pub async fn inventory(set: &ReplicaSetContext) -> Result<(Vec<Base>, Vec<Contig
 /// The image that a plan begins with, as the control state names it. Refused as a conflict if it has expired since.
 pub(super) fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, Refusal> {
     let (state, record) = set.record()?;
-    let snapshots = state.snapshots.iter().filter(|((id, _), _)| *id == set.id);
+    let snapshots = state.snapshots_of(&set.id);
     let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
     let mut images = images.chain(record.recovery_image.as_ref());
     let found = images.find(|image| (image.incarnation, &image.name) == (base.incarnation, &base.name));

@@ -199,7 +199,7 @@ impl RetentionWork {
         let range = match self.set.stores(incarnation).await {
             // A damaged oplog cannot be applied, so the incarnation is over when its last image is.
             Err(StoreError::Damaged { .. }) => {
-                let snapshots = state.snapshots.iter().filter(|((of, _), _)| *of == self.set.id);
+                let snapshots = state.snapshots_of(&self.set.id);
                 let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
                 let its = images.filter(|image| image.incarnation == incarnation);
                 Some((Optime::ZERO, its.map(|image| image.at).max().unwrap_or(Optime::ZERO)))

@@ -41,9 +41,8 @@ impl SnapshotWork {
             return Ok(());
         };
         let of_this_incarnation = state
-            .snapshots
-            .iter()
-            .filter(|((set, _), s)| *set == self.set.id && s.incarnation == record.incarnation);
+            .snapshots_of(&self.set.id)
+            .filter(|(_, s)| s.incarnation == record.incarnation);
         let of_this_incarnation = of_this_incarnation.fold(Asked::default(), |asked, (_, snapshot)| Asked {
             all: asked.all + 1,
             waiting: asked.waiting + usize::from(snapshot.image.is_none()),
@@ -86,9 +85,7 @@ impl SnapshotWork {
     /// only look newer.
     async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, Fault> {
         let of_incarnation = state
-            .snapshots
-            .iter()
-            .filter(|((set, _), _)| *set == self.set.id)
+            .snapshots_of(&self.set.id)
             .filter_map(|(_, snapshot)| snapshot.image.as_ref())
             .filter(|image| image.incarnation == incarnation);
         let newest = of_incarnation.map(|image| image.at).max();
@@ -142,10 +139,7 @@ impl Work for SnapshotWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.request_due().await?;
         let (state, record) = self.set.record()?;
-        let wanted = state
-            .snapshots
-            .iter()
-            .find(|((set, _), s)| *set == self.set.id && s.image.is_none());
+        let wanted = state.snapshots_of(&self.set.id).find(|(_, s)| s.image.is_none());
         let Some(((_, id), asked)) = wanted else {
             return Ok(NextStep::Idle);
         };

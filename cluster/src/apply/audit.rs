@@ -30,8 +30,12 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     // Daemons of level 1 count reads like all other actions.
     let is_apart = |entry: &AuditEntry| entry.is_read() && !state.level.is_first();
     for (apart, kept) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
-        let mut newest_first = state.audit.iter().rev().filter(|(_, entry)| is_apart(entry) == apart);
-        if let Some((&oldest, _)) = newest_first.nth(kept) {
+        let surplus = state
+            .audit
+            .iter()
+            .filter(|(_, entry)| is_apart(entry) == apart)
+            .nth_back(kept);
+        if let Some((&oldest, _)) = surplus {
             state.audit.remove(&oldest);
         }
     }
@@ -77,7 +81,7 @@ pub(crate) fn follow(state: &mut State, command: &Command) {
     let Some(outcome) = ended_as(*id, restore.state, restore.error.as_deref()) else {
         return;
     };
-    let begun = state.audit.values_mut().rfind(|entry| entry.restore == Some(*id));
+    let begun = newest(state, |entry| entry.restore == Some(*id));
     if let Some(entry) = begun {
         entry.outcome = Some(shorten(&outcome, limits::AUDIT_TEXT_MAX_BYTES));
     }
@@ -92,7 +96,12 @@ fn ended_as(id: u64, state: RestoreState, error: Option<&str>) -> Option<String>
     }
 }
 
-/// Searches from the newest entry, because nearly always the last one is wanted.
 fn known(state: &mut State, token: u64) -> Option<&mut AuditEntry> {
-    state.audit.values_mut().rfind(|entry| entry.token == token)
+    newest(state, |entry| entry.token == token)
+}
+
+/// Searches from the newest entry, because nearly always the last one is wanted.
+fn newest(state: &mut State, is_wanted: impl Fn(&AuditEntry) -> bool) -> Option<&mut AuditEntry> {
+    let (&number, _) = state.audit.iter().rfind(|(_, entry)| is_wanted(entry))?;
+    state.audit.get_mut(&number)
 }

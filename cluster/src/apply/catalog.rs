@@ -43,7 +43,7 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     match piece.clone() {
-        CatalogEntry::Deployment { name, deployment } => _ = state.deployments.insert(name, deployment),
+        CatalogEntry::Deployment { name, deployment } => state.deployments.insert(name, deployment),
         CatalogEntry::ReplicaSet { set, record } if !state.replica_sets.contains_key(&set) => {
             let epoch = next_epoch(state);
             let node = state.nodes.keys().next().copied().unwrap_or_default();
@@ -52,9 +52,9 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
         }
         // Added already, or carried out above.
         CatalogEntry::Begin { .. } | CatalogEntry::ReplicaSet { .. } => {}
-        CatalogEntry::Snapshot { set, id, snapshot } => _ = state.snapshots.insert((set, id), snapshot),
+        CatalogEntry::Snapshot { set, id, snapshot } => state.snapshots.insert((set, id), snapshot),
         CatalogEntry::Retired { set, incarnation } => _ = state.retired.insert(set, incarnation),
-        CatalogEntry::OplogStart { set, incarnation, at } => _ = state.oplog_starts.insert((set, incarnation), at),
+        CatalogEntry::OplogStart { set, incarnation, at } => state.oplog_starts.insert((set, incarnation), at),
         CatalogEntry::OplogGap {
             set,
             incarnation,
@@ -71,12 +71,12 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
             state.holds.entry(name).or_default().all.insert(number, hold);
         }
         CatalogEntry::Purges { name, patterns } => state.holds.entry(name).or_default().purges = patterns,
-        CatalogEntry::Condemned { set, packs } => state.grooms.entry(set).or_default().condemned.extend(packs),
+        CatalogEntry::Condemned { set, packs } => state.grooms.get_or_default(&set).condemned.extend(packs),
         CatalogEntry::Damage { set, object, damage } => {
-            state.integrity.entry(set).or_default().damage.insert(object, damage);
+            state.integrity.get_or_default(&set).damage.insert(object, damage);
         }
         CatalogEntry::Repair { set, repair } => {
-            let repairs = &mut state.integrity.entry(set).or_default().repairs;
+            let repairs = &mut state.integrity.get_or_default(&set).repairs;
             if !repairs.contains(&repair) {
                 repairs.push(repair);
             }

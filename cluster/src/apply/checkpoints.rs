@@ -276,7 +276,7 @@ fn stamp_of_checkpoint(state: &State, name: &DeploymentName, reason: &str, compl
     if reason == DEMAND {
         return RetentionTags::base_only(&retention, completed_ms);
     }
-    let others = state.snapshots.iter().filter(|((of, _), _)| of.deployment() == name);
+    let others = state.snapshots_of_deployment(name);
     let scheduled = others.filter(|(_, other)| other.checkpoint.is_some() && other.reason != DEMAND);
     stamp(
         &retention,

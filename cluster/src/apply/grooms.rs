@@ -13,7 +13,7 @@ const KEY_MAX_BYTES: usize = 400;
 
 pub(crate) fn request(state: &mut State, set: &ReplicaSetId, dry_run: bool, at_ms: i64) -> Answer {
     replica_sets::find(state, set)?;
-    let grooming = state.grooms.entry(set.clone()).or_default();
+    let grooming = state.grooms.get_or_default(set);
     grooming.asked = Some(Asked { dry_run, at_ms });
     Ok(Response::Done)
 }
@@ -24,7 +24,7 @@ pub(crate) fn condemn(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
         let message = format!("at most {PACKS_PER_COMMAND} packs can be condemned at once");
         return Err(Response::refused(RefusalKind::Limit, message));
     }
-    let grooming = state.grooms.entry(set.clone()).or_default();
+    let grooming = state.grooms.get_or_default(set);
     grooming.condemned.extend(packs.iter().cloned());
     Ok(Response::Done)
 }
@@ -43,7 +43,7 @@ pub(crate) fn removed(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
 
 pub(crate) fn record_groom(state: &mut State, set: &ReplicaSetId, epoch: Epoch, report: &GroomReport) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
-    let grooming = state.grooms.entry(set.clone()).or_default();
+    let grooming = state.grooms.get_or_default(set);
     if grooming.asked.is_some_and(|asked| Some(asked.at_ms) == report.asked_ms) {
         grooming.asked = None;
     }

@@ -35,7 +35,7 @@ pub(crate) fn ask(
         let message = format!("{waiting} checks of {set} wait or run already; wait for one of them");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
-    let known = state.integrity.entry(set.clone()).or_default();
+    let known = state.integrity.get_or_default(set);
     known.last_check = known.last_check.saturating_add(1);
     let check = Check {
         token,
@@ -105,7 +105,7 @@ pub(crate) fn update(
 
 pub(crate) fn set_scrub_cycle(state: &mut State, set: &ReplicaSetId, epoch: Epoch, cycle: &ScrubCycle) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
-    state.integrity.entry(set.clone()).or_default().scrub_cycle = Some(cycle.clone());
+    state.integrity.get_or_default(set).scrub_cycle = Some(cycle.clone());
     Ok(Response::Done)
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn record_damage(
     damage
         .snapshots
         .retain(|id| state.snapshots.contains_key(&(set.clone(), id.clone())));
-    let known = &mut state.integrity.entry(set.clone()).or_default().damage;
+    let known = &mut state.integrity.get_or_default(set).damage;
     let is_one_too_many = !known.contains_key(object) && known.len() + 1 >= limits::DAMAGE_KEPT_PER_SET;
     let object = if is_one_too_many { MORE_OBJECTS } else { object };
     if let Some(before) = known.get(object) {

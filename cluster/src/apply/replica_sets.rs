@@ -35,11 +35,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         source_version.clone_into(&mut known.source_version);
         return Ok(known.assigned());
     }
-    let members = state
-        .replica_sets
-        .keys()
-        .filter(|known| known.deployment() == set.deployment())
-        .count();
+    let members = state.sets_of(set.deployment()).count();
     if members >= limits::REPLICA_SETS_PER_DEPLOYMENT {
         let message = format!(
             "a deployment has at most {} replica sets",

@@ -63,8 +63,8 @@ pub(crate) fn trim(
         gaps.retain(|_, until| *until > floor);
     }
     state.oplog_gaps.retain(|_, gaps| !gaps.is_empty());
-    let known = state.oplog_starts.entry(key).or_insert(floor);
-    *known = floor.max(*known);
+    let start = state.oplog_starts.get(&key).map_or(floor, |known| floor.max(*known));
+    state.oplog_starts.insert(key, start);
     Ok(Response::Done)
 }
 

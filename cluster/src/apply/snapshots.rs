@@ -47,9 +47,8 @@ pub(crate) fn request(
         None => {}
     }
     let waiting = state
-        .snapshots
-        .iter()
-        .filter(|((of, _), snapshot)| of == set && snapshot.image.is_none())
+        .snapshots_of(set)
+        .filter(|(_, snapshot)| snapshot.image.is_none())
         .count();
     if waiting >= limits::SNAPSHOTS_WAITING_PER_SET {
         let message = format!("{waiting} snapshots of {set} are being taken already; wait for one of them");
@@ -103,7 +102,7 @@ fn stamp_of(state: &State, set: &ReplicaSetId, id: &SnapshotId, completed_ms: i6
     if own.is_some_and(|own| !own.is_scheduled()) {
         return RetentionTags::base_only(&retention, completed_ms);
     }
-    let others = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let others = state.snapshots_of(set);
     let scheduled = others.filter(|(_, other)| other.is_scheduled());
     stamp(
         &retention,

@@ -30,7 +30,7 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
 
 /// The complete snapshots of a replica set, as the policy needs them.
 fn held(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
-    let complete = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let complete = state.snapshots_of(set);
     let complete = complete.filter_map(|((_, id), snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
         .map(|(id, snapshot, image)| CompletedSnapshot {
@@ -96,14 +96,11 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
         let image = snapshot.image.as_ref();
         image.is_some_and(|image| image.incarnation == record.incarnation)
     };
-    let has_snapshot = state
-        .snapshots
-        .iter()
-        .any(|((of, _), snapshot)| of == set && of_present(snapshot));
+    let has_snapshot = state.snapshots_of(set).any(|(_, snapshot)| of_present(snapshot));
     // A hold on an instant of this incarnation needs its oplog.
     let is_held = holds::active(state, set.deployment()).any(|(_, hold)| {
         let kept = hold.kept();
-        let mut images = state.snapshots.iter().filter(|((of, _), _)| of == set);
+        let mut images = state.snapshots_of(set);
         i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms
             && images.any(|(_, snapshot)| {
                 let image = snapshot.image.as_ref();
@@ -143,7 +140,7 @@ pub fn is_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnation) -
 /// Refuses a restore that would begin with an image that has expired, or would need oplog that has.
 pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
     let is = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
-    let snapshots = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let snapshots = state.snapshots_of(set);
     let known = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref()).any(is)
         || state
             .replica_sets

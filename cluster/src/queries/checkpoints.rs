@@ -103,10 +103,9 @@ pub(crate) fn sharded_members(state: &State, set: &ReplicaSetId, id: &SnapshotId
     if !of_checkpoint(&key) {
         return vec![key];
     }
-    let together = |other: &&(ReplicaSetId, SnapshotId)| {
-        other.0.deployment() == set.deployment() && other.1 == *id && of_checkpoint(other)
-    };
-    state.snapshots.keys().filter(together).cloned().collect()
+    let together = |other: &&(ReplicaSetId, SnapshotId)| other.1 == *id && of_checkpoint(other);
+    let keys = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
+    keys.filter(together).cloned().collect()
 }
 
 /// Whether checkpoints of its cluster take the snapshots of a replica set, which then has no timetable of its own.

@@ -5,5 +5,6 @@ pub mod checkpoints;
 pub mod deployments;
 pub mod holds;
 pub mod integrity;
+mod ranges;
 pub mod restores;
 pub mod sharding;

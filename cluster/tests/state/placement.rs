@@ -38,11 +38,14 @@ fn owning(counts: [usize; 3]) -> State {
             done(&mut state, &register);
         }
     }
+    set_phases(&mut state, Phase::Complete);
     state
-        .replica_sets
-        .values_mut()
-        .for_each(|set| set.phase = Phase::Complete);
-    state
+}
+
+fn set_phases(state: &mut State, phase: Phase) {
+    for set in state.replica_sets.clone().keys() {
+        state.replica_sets.get_mut(set).unwrap().phase = phase;
+    }
 }
 
 fn all_well() -> BTreeMap<NodeId, NodeHealth> {
@@ -124,10 +127,7 @@ fn balance_moves_one_at_a_time_to_a_node_that_is_steady() {
 #[test]
 fn a_replica_set_in_initial_sync_is_not_moved_for_balance() {
     let mut state = owning([3, 0, 0]);
-    state
-        .replica_sets
-        .values_mut()
-        .for_each(|set| set.phase = Phase::Building);
+    set_phases(&mut state, Phase::Building);
     assert_eq!(after(&state, &all_well()).1, 0);
 }
 

@@ -24,7 +24,7 @@ pub(super) fn living_images(state: &State, set: &ReplicaSetId) -> BTreeMap<(Inca
             None => needed.head = true,
         }
     };
-    for ((_, id), snapshot) in state.snapshots.iter().filter(|((of, _), _)| of == set) {
+    for ((_, id), snapshot) in state.snapshots_of(set) {
         if let Some(image) = &snapshot.image {
             add(image, Some(id));
         }

@@ -32,7 +32,7 @@ pub fn plan(
 
 /// The images that the control state names: those of snapshots, the recovery image, and those that running restores need.
 pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
-    let snapshots = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let snapshots = state.snapshots_of(set);
     let snapshots = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
     let recovery_image = state
         .replica_sets

@@ -333,7 +333,7 @@ fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds
 }
 
 fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Trouble> {
-    let complete = state.snapshots.iter().filter(|((of, _), _)| of == set);
+    let complete = state.snapshots_of(set);
     let last = complete.filter_map(|(_, snapshot)| snapshot.completed_ms).max()?;
     let allowed = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
     let text = format!(

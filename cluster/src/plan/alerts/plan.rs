@@ -79,7 +79,7 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
         },
     };
     let is_stopped = state.deployments.get(name).is_none_or(|d| !d.active);
-    let is_known = state.replica_sets.keys().any(|set| set.deployment() == name);
+    let is_known = state.sets_of(name).next().is_some();
     is_stopped
         || match set {
             Some(set) => inputs.sets.contains_key(set),
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_deployment_that_was_never_reached_has_an_alert_too() {
         let mut state = state();
-        state.replica_sets.clear();
+        state.replica_sets = Default::default();
         let name = set().deployment().clone();
         let unreached = |conditions: Vec<Condition>| AlertInputs {
             unreached: [(name.clone(), conditions)].into(),
