@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_model::limits;
 
 use crate::service_client::{Call, HttpTransport, InvalidService};
 use crate::settings::AgentSettings;
@@ -27,6 +28,7 @@ impl Http {
         let client = builder
             // Key and data must go only to the configured addresses, not to a proxy.
             .no_proxy()
+            .pool_max_idle_per_host(limits::SERVICE_CALLS_AT_ONCE)
             .connect_timeout(Duration::from_secs(5))
             .timeout(settings.request_timeout)
             .redirect(reqwest::redirect::Policy::none())

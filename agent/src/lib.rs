@@ -16,6 +16,7 @@
 //! - [`slicer`], [`throttle`], [`settings`]: used by several of them.
 
 mod balancer;
+mod capacity;
 mod comparison;
 pub mod context;
 mod documents;

@@ -20,7 +20,7 @@ use crate::sharding::member_uri;
 use crate::source::Connect;
 use crate::source::driver::Driver;
 use crate::throttle::SharedRate;
-use crate::{stream, trial};
+use crate::{capacity, stream, trial};
 
 /// Why an agent cannot work at all.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +43,7 @@ pub async fn run(host: Host, settings: AgentSettings, stop: watch::Receiver<bool
     let reach = Connections {
         service: Arc::new(Http::new(&settings)?),
         source: Arc::new(Driver),
+        open_files: headwater_host::real::open_files_limit(),
     };
     run_with(host, settings, reach, stop).await
 }
@@ -54,6 +55,8 @@ pub struct Connections {
     pub service: Arc<dyn HttpTransport>,
     /// The sources.
     pub source: Arc<dyn Connect>,
+    /// How many files and connections the process may open, if that is limited.
+    pub open_files: Option<u64>,
 }
 
 /// Like [`run`], with other connections than HTTP and the driver.
@@ -66,7 +69,7 @@ pub async fn run_with(
     let service = Service::new(host.clone(), &settings, reach.service)?;
     let settings = Arc::new(settings);
     tokio::select! {
-        end = follow(&host, &settings, &service, &reach.source) => end,
+        end = follow(&host, &settings, &service, &reach.source, reach.open_files) => end,
         _ = stop.wait_for(|stop| *stop) => Ok(()),
     }
 }
@@ -195,6 +198,7 @@ async fn follow(
     settings: &Arc<AgentSettings>,
     service: &Service,
     source: &Arc<dyn Connect>,
+    open_files: Option<u64>,
 ) -> Result<(), AgentError> {
     let reports = AgentReports::default();
     let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
@@ -224,6 +228,7 @@ async fn follow(
                 }
                 let wanted = reply.deployments.into_iter().flat_map(StreamOrder::all_of);
                 let wanted = wanted.map(|order| (order.key(), order)).collect();
+                let before = streams.len();
                 for order in change(&mut streams, &reports, wanted) {
                     tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
                     let run = stream::run(
@@ -238,6 +243,12 @@ async fn follow(
                     let task = host.spawn(run);
                     let abort = task.abort_handle();
                     streams.insert(order.key(), Running { order, abort });
+                }
+                service.set_streams(streams.len());
+                if streams.len() > before
+                    && let Some(warning) = open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit))
+                {
+                    tracing::warn!("{warning}");
                 }
             }
             Err(refusal) if matches!(refusal.kind, RefusalKind::Unauthorized | RefusalKind::Forbidden) && !heard => {

@@ -14,7 +14,7 @@ use crate::scan::{begin, listing};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
-use crate::{balancer, documents};
+use crate::{balancer, capacity, documents};
 
 /// How long a server of the source may take to answer before the source is reported as silent.
 const SOURCE_WITHIN: Duration = Duration::from_secs(2);
@@ -89,6 +89,12 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
+        let is_idle =
+            reply.fetch.is_empty() && reply.compare.is_none() && reply.balancer.is_none() && reply.noop.is_none();
+        let pause = match is_idle {
+            true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every),
+            false => ctx.settings.poll_every,
+        };
         comparisons.follow(reply.compare);
         for request in reply.fetch {
             answer(ctx, request).await?;
@@ -112,7 +118,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             }
         }
         // A comparison waits for its report, so that ends the pause.
-        let _ = tokio::time::timeout(ctx.settings.poll_every, comparisons.ended()).await;
+        let _ = tokio::time::timeout(pause, comparisons.ended()).await;
     }
 }
 

@@ -11,13 +11,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::{Backoff, Host};
-use headwater_model::ReplicaSetId;
+use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{
     Accepted, OpenReply, OpenRequest, OplogAck, OrdersReply, OrdersRequest, PollReply, PollRequest, Refusal,
     RefusalKind, SyncEnd,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
 
 use crate::settings::AgentSettings;
 
@@ -49,6 +50,19 @@ pub struct Service {
     at: Arc<AtomicUsize>,
     key: Arc<str>,
     host: Host,
+    /// The permits of each [`Queue`].
+    permits: Arc<[Semaphore; 4]>,
+    streams: Arc<AtomicUsize>,
+}
+
+/// Calls wait for their turn, so that connections do not grow with streams. Each kind has its own queue: initial syncs
+/// must not delay the oplog, and nothing may delay the request for orders, which keeps the agent's leases.
+#[derive(Clone, Copy)]
+enum Queue {
+    Orders,
+    Reports,
+    Oplog,
+    Documents,
 }
 
 /// The settings cannot work.
@@ -138,52 +152,76 @@ impl Service {
             at: Arc::default(),
             key: settings.key.as_str().into(),
             host,
+            permits: Arc::new(std::array::from_fn(|_| Semaphore::new(limits::SERVICE_CALLS_AT_ONCE))),
+            streams: Arc::default(),
         })
+    }
+
+    /// How many streams share this client.
+    pub(crate) fn streams(&self) -> usize {
+        self.streams.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_streams(&self, streams: usize) {
+        self.streams.store(streams, Ordering::Relaxed);
     }
 
     /// `POST /agent/v1/orders`.
     pub async fn orders(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
-        self.call("/agent/v1/orders", JSON, json(request)?).await
+        self.call(Queue::Orders, "/agent/v1/orders", JSON, json(request)?).await
     }
 
     /// `POST …/open`.
     pub async fn open(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<OpenReply, Refusal> {
-        self.call(&path(set, "open"), JSON, json(request)?).await
+        self.call(Queue::Reports, &path(set, "open"), JSON, json(request)?)
+            .await
     }
 
     /// `POST …/sync/begin`.
     pub async fn sync_begin(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
-        self.call(&path(set, "sync/begin"), FRAME, frame).await
+        self.call(Queue::Documents, &path(set, "sync/begin"), FRAME, frame)
+            .await
     }
 
     /// `POST …/sync/slice`.
     pub async fn sync_slice(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
-        self.call(&path(set, "sync/slice"), FRAME, frame).await
+        self.call(Queue::Documents, &path(set, "sync/slice"), FRAME, frame)
+            .await
     }
 
     /// `POST …/sync/end`.
     pub async fn sync_end(&self, set: &ReplicaSetId, end: &SyncEnd) -> Result<Accepted, Refusal> {
-        self.call(&path(set, "sync/end"), JSON, json(end)?).await
+        self.call(Queue::Documents, &path(set, "sync/end"), JSON, json(end)?)
+            .await
     }
 
     /// `POST …/oplog`.
     pub async fn oplog(&self, set: &ReplicaSetId, frame: Bytes) -> Result<OplogAck, Refusal> {
-        self.call(&path(set, "oplog"), FRAME, frame).await
+        self.call(Queue::Oplog, &path(set, "oplog"), FRAME, frame).await
     }
 
     /// `POST …/documents`.
     pub async fn documents(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
-        self.call(&path(set, "documents"), FRAME, frame).await
+        self.call(Queue::Documents, &path(set, "documents"), FRAME, frame).await
     }
 
     /// `POST …/poll`.
     pub async fn poll(&self, set: &ReplicaSetId, request: &PollRequest) -> Result<PollReply, Refusal> {
-        self.call(&path(set, "poll"), JSON, json(request)?).await
+        self.call(Queue::Reports, &path(set, "poll"), JSON, json(request)?)
+            .await
     }
 
-    async fn call<R: DeserializeOwned>(&self, path: &str, content: &'static str, body: Bytes) -> Result<R, Refusal> {
+    async fn call<R: DeserializeOwned>(
+        &self,
+        queue: Queue,
+        path: &str,
+        content: &'static str,
+        body: Bytes,
+    ) -> Result<R, Refusal> {
         let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
         loop {
+            // The time in the queue does not count against the node. The semaphore is never closed.
+            let permit = self.permits[queue as usize].acquire().await;
             let at = self.at.load(Ordering::Relaxed);
             let url = &self.urls[at % self.urls.len()];
             let patience = patience(body.len(), backoff.failures());
@@ -198,6 +236,7 @@ impl Service {
             let _ = self
                 .at
                 .compare_exchange(at, at.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
+            drop(permit);
             let wait = backoff.after_failure(self.host.entropy.number());
             if backoff.failures().is_power_of_two() {
                 tracing::warn!(service = %url, path, attempt = backoff.failures(), "{why}; trying again");
@@ -273,5 +312,38 @@ mod tests {
         assert!(matches!(judge(429, b""), Verdict::Again(_)));
         assert!(matches!(judge(413, b""), Verdict::Refused(r) if r.kind == RefusalKind::Invalid));
         assert_eq!(judge(204, b""), Verdict::Answered);
+    }
+
+    #[tokio::test]
+    async fn calls_beyond_the_limit_wait_without_delaying_other_kinds() {
+        use tokio::io::{AsyncBufReadExt, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let settings = AgentSettings::new(vec![format!("http://{}", listener.local_addr().unwrap())], "key", "a");
+        let http = Arc::new(crate::http::Http::new(&settings).unwrap());
+        let service = Service::new(Host::real().unwrap(), &settings, http).unwrap();
+        let (set, most) = ("shop/rs0".parse().unwrap(), limits::SERVICE_CALLS_AT_ONCE);
+        // A large frame gets much time, so no call is repeated during the test.
+        let frame = Bytes::from(vec![0; 50 << 20]);
+        let slices = futures::future::join_all((0..2 * most).map(|_| service.sync_slice(&set, frame.clone())));
+        let accept = async || {
+            let (mut stream, mut line) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            stream.read_line(&mut line).await.unwrap();
+            (line, stream)
+        };
+        let next_call = async {
+            let mut unanswered = Vec::new();
+            for _ in 0..most {
+                unanswered.push(accept().await);
+            }
+            tokio::select! {
+                _ = service.oplog(&set, Bytes::new()) => panic!("nothing answers"),
+                (line, _) = accept() => line,
+            }
+        };
+        tokio::select! {
+            _ = slices => panic!("nothing answers"),
+            line = next_call => assert!(line.contains("/oplog"), "{line}"),
+        }
     }
 }

@@ -135,6 +135,23 @@ pub const KV_FLUSH_MAX_SECONDS: u64 = 60;
 /// Open files that a daemon or an agent may need at once: 512 threads that read or write one each, 4 connections for each
 /// of 512 replica sets, 16 for each of [`RESTORES_RUNNING_MAX`] restores, and a quarter more for users and other nodes.
 pub const OPEN_FILES_WANTED: u64 = 4096;
+/// What to do if a process may open too few files.
+pub const OPEN_FILES_CURE: &str =
+    "raise the hard limit (LimitNOFILE= of a systemd unit, --ulimit nofile= of a container)";
+/// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
+/// for an initial sync.
+pub const FILES_PER_STREAM: u64 = 12;
+/// The other files of an agent: three times [`SERVICE_CALLS_AT_ONCE`], and a reserve.
+pub const AGENT_OWN_FILES: u64 = 256;
+/// Calls of one kind (reports, oplog, documents) that an agent makes at once, each on a connection. That is four times
+/// the frames that a daemon reads at once, and leaves most of its 1024 connections to others.
+pub const SERVICE_CALLS_AT_ONCE: usize = 64;
+/// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
+pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
+/// Polls of all idle streams of an agent, which take about a twentieth of a core on each side…
+pub const IDLE_POLLS_PER_SECOND: u64 = 250;
+/// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
+pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
 
 /// The largest command that is submitted to the cluster, encoded.
 pub const COMMAND_MAX_BYTES: usize = 32 << 10;

@@ -57,6 +57,7 @@ impl AgentMachine {
                 }
                 settings.source_timeout = Duration::from_secs(20);
                 let reach = Connections {
+                    open_files: None,
                     service: Arc::new(AgentWire {
                         from: name,
                         socket: parts.network.socket(),

@@ -23,6 +23,7 @@ pub type Reply = mongodb::raw_batch_cursor::RawBatch;
 const SELECT_WITHIN: Duration = Duration::from_secs(10);
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const CONNECTIONS: u32 = 64;
+const IDLE_FOR: Duration = Duration::from_secs(headwater_model::limits::SOURCE_CONNECTION_IDLE_SECONDS);
 /// How long to wait for a member with the requested tags, since servers answer one after another.
 const TAGGED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -86,6 +87,7 @@ impl Connect for Driver {
         options.server_selection_timeout = Some(SELECT_WITHIN);
         options.connect_timeout = Some(CONNECT_WITHIN);
         options.max_pool_size = Some(CONNECTIONS);
+        options.max_idle_time.get_or_insert(IDLE_FOR);
         let client = client_of(&options)?;
         let client = match !parsed.is_srv() && is_alone(&options) && !is_found(&client).await {
             true => {

@@ -1,5 +1,6 @@
 //! Errors of the source, in classes that decide what the rest of the agent does about them.
 
+use headwater_model::limits::OPEN_FILES_CURE;
 use headwater_mongo::message;
 use headwater_protocol::agent::StreamFault;
 use mongodb::error::{Error, ErrorKind};
@@ -51,6 +52,8 @@ const TOO_MANY_REQUESTS: i32 = 462;
 const OVERLOADED: &str = "SystemOverloadedError";
 /// A newer server was given a resume token of another server.
 const FOREIGN_TOKEN: i32 = 8_132_701;
+/// How `EMFILE` ends the text of an error.
+const OUT_OF_FILES: &str = "(os error 24)";
 
 impl SourceError {
     pub(super) fn of_driver(error: &Error, redactor: &Redactor) -> Self {
@@ -66,6 +69,10 @@ impl SourceError {
             ErrorKind::Authentication { .. } => SourceError::Login(message),
             ErrorKind::InvalidArgument { .. } | ErrorKind::InvalidTlsConfig { .. } => SourceError::Uri(message),
             ErrorKind::InvalidResponse { .. } | ErrorKind::Bson(_) => SourceError::Answer(message),
+            // The driver has the errors of its monitors only as text.
+            _ if error.kind.to_string().contains(OUT_OF_FILES) => SourceError::Lost(format!(
+                "the agent has reached its limit of open files: {OPEN_FILES_CURE}"
+            )),
             _ => SourceError::Lost(message),
         }
     }
@@ -140,5 +147,17 @@ impl SourceError {
                 detail: self.to_string(),
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_files_is_reported_with_its_cure() {
+        let error = Error::from(std::io::Error::from_raw_os_error(24));
+        let fault = SourceError::of_driver(&error, &Redactor::of_uri("mongodb://h")).fault();
+        assert!(fault.to_string().contains("LimitNOFILE"), "{fault}");
     }
 }

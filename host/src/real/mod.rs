@@ -16,7 +16,7 @@ pub use clock::SystemClock;
 pub use disk_space::disk_space;
 pub use entropy::OsEntropy;
 pub use exit::ProcessExit;
-pub use open_files::raise_open_files;
+pub use open_files::{open_files_limit, raise_open_files};
 pub use private::{keep_private, warn_of_open};
 pub use sled_kv::SledKv;
 pub use tasks::{NoRuntime, TokioTasks};

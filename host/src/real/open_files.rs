@@ -12,13 +12,18 @@ pub fn raise_open_files() {
     });
     match raised {
         Ok(hard) if hard < limits::OPEN_FILES_WANTED => tracing::warn!(
-            "this process may open only {hard} files, but may need {}: raise the hard limit (LimitNOFILE= of a systemd unit, \
-             --ulimit nofile= of a container)",
-            limits::OPEN_FILES_WANTED
+            "this process may open only {hard} files, but may need {}: {}",
+            limits::OPEN_FILES_WANTED,
+            limits::OPEN_FILES_CURE
         ),
         Ok(_) => {}
         Err(error) => tracing::warn!("the limit of open files cannot be raised: {error}"),
     }
+}
+
+/// How many files this process may open; `None` if the system does not say.
+pub fn open_files_limit() -> Option<u64> {
+    Resource::NOFILE.get().ok().map(|(soft, _)| soft)
 }
 
 #[cfg(test)]

@@ -1,0 +1,44 @@
+//! What depends on the number of an agent's streams: how often they poll, and how many files they need.
+
+use std::time::Duration;
+
+use headwater_model::limits;
+
+/// How long a stream waits after a poll that brought no work. Polls are most of what an idle stream costs the agent, the
+/// service and the source.
+pub fn idle_poll_pause(streams: usize, usual: Duration) -> Duration {
+    let shared_ms = streams as u64 * 1000 / limits::IDLE_POLLS_PER_SECOND;
+    usual.max(Duration::from_millis(shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS)))
+}
+
+/// A warning with its cure, if so many streams may need more open files than `limit`.
+pub fn lack_of_files(streams: usize, limit: u64) -> Option<String> {
+    let needed = limits::AGENT_OWN_FILES + streams as u64 * limits::FILES_PER_STREAM;
+    (needed > limit).then(|| {
+        format!(
+            "this agent may open only {limit} files, but may need {needed} for its {streams} replica sets: {}",
+            limits::OPEN_FILES_CURE
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_streams_poll_less_often() {
+        let pause = |streams| idle_poll_pause(streams, Duration::from_millis(500)).as_millis();
+        assert_eq!([0, 125, 250, 500, 4096].map(pause), [500, 500, 1000, 2000, 2000]);
+    }
+
+    #[test]
+    fn a_low_limit_of_files_is_named_with_the_need_and_the_cure() {
+        assert_eq!(lack_of_files(64, 1024), None);
+        let warning = lack_of_files(1000, 4096).unwrap();
+        assert!(
+            warning.contains("need 12256") && warning.contains("LimitNOFILE"),
+            "{warning}"
+        );
+    }
+}
