@@ -106,6 +106,18 @@ enum Chore {
         #[arg(long)]
         dev: bool,
     },
+    /// Measures what idle deployments cost one agent and one daemon, and prints a table.
+    ManyDeployments {
+        /// The most deployments; a quarter and a half of them are measured too.
+        #[arg(default_value_t = 1000)]
+        deployments: u32,
+        /// How long each size is watched; 60 includes a recovery image of every deployment.
+        #[arg(long, default_value_t = 20)]
+        seconds: u32,
+        /// Measures the build that tests use: slower, but already compiled.
+        #[arg(long)]
+        dev: bool,
+    },
     /// Measures how much slower encryption makes an initial sync and a restore, and prints a table.
     EncryptionCost {
         /// Initial syncs and restores, each with and without encryption.
@@ -241,6 +253,15 @@ fn main() -> Result<()> {
         Chore::Bench { scale, dev } => bench(scale, dev),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),
         Chore::Failover { runs, gigabytes, dev } => measured_for("failover", runs, &gigabytes, dev),
+        Chore::ManyDeployments {
+            deployments,
+            seconds,
+            dev,
+        } => measured(
+            "many_deployments",
+            &[&deployments.to_string(), &seconds.to_string()],
+            dev,
+        ),
         Chore::EncryptionCost { rounds, scale, dev } => {
             measured("encryption_cost", &[&rounds.to_string(), &scale.to_string()], dev)
         }
