@@ -299,7 +299,11 @@ impl Backup {
         let state = self.node.ctx.control.state();
         let (_, record) = set.record()?;
         let oplog_range = oplog_range(&set, &state, record.incarnation).await?;
-        let report = set.live_status.last_report();
+        let mut report = set.live_status.last_report();
+        if let Some(read) = report.received {
+            let arrived = Some(self.node.failure_detector.earliest_arrival(read));
+            (report.received, report.source_heard) = (arrived, report.source_heard.min(arrived));
+        }
         let presence = self.node.agent(&report.agent);
         let host = presence.as_ref().map_or_else(String::new, |p| p.request.host.clone());
         let facts = HealthInputs {

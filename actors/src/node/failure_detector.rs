@@ -35,6 +35,8 @@ struct Seen {
 struct Inner {
     nodes: BTreeMap<NodeId, Seen>,
     beat: Option<Instant>,
+    /// When the last pause of this process began and ended.
+    pause: Option<(Instant, Instant)>,
 }
 
 /// The failure detector of this node.
@@ -118,6 +120,19 @@ impl FailureDetector {
         inner.nodes.get(&node).map_or(0, |seen| ms(now - seen.heard))
     }
 
+    /// The earliest time at which a request that was read at `read` may have arrived. One that is read right after a
+    /// pause of this process may have waited since its beginning.
+    pub fn earliest_arrival(&self, read: Instant) -> Instant {
+        let mut inner = self.lock();
+        if inner.beat.is_some() {
+            inner.on_tick(Instant::now());
+        }
+        match inner.pause {
+            Some((began, ended)) if ms(read.saturating_duration_since(ended)) < STOOD_STILL_MS => read.min(began),
+            _ => read,
+        }
+    }
+
     /// The program of each node, according to its last answer.
     pub fn programs(&self) -> BTreeMap<NodeId, Program> {
         let inner = self.lock();
@@ -168,7 +183,8 @@ impl Seen {
 
 impl Inner {
     fn on_tick(&mut self, now: Instant) {
-        if self.beat.is_some_and(|last| ms(now - last) > STOOD_STILL_MS) {
+        if let Some(last) = self.beat.filter(|last| ms(now - *last) > STOOD_STILL_MS) {
+            self.pause = Some((last, now));
             self.nodes
                 .values_mut()
                 .for_each(|seen| (seen.last, seen.heard) = (now, now));
@@ -256,5 +272,8 @@ mod tests {
         assert_eq!(silent(), 3000, "it ran all the time");
         tokio::time::advance(Duration::from_millis(5000)).await;
         assert_eq!(silent(), 0, "it was paused");
+        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        assert_eq!(sights.earliest_arrival(now), now - 5 * second);
+        assert_eq!(sights.earliest_arrival(now + second), now + second);
     }
 }
