@@ -59,6 +59,10 @@ impl SourceError {
     pub(super) fn of_driver(error: &Error, redactor: &Redactor) -> Self {
         let message = redactor.clean(&message::plain(&error.kind.to_string()));
         match error.kind.as_ref() {
+            // The driver has the errors of its monitors only as text, and labels a failed connection as overload.
+            _ if error.kind.to_string().contains(OUT_OF_FILES) => SourceError::Lost(format!(
+                "the agent has reached its limit of open files: {OPEN_FILES_CURE}"
+            )),
             _ if error.contains_label(OVERLOADED) => SourceError::Overloaded(message),
             ErrorKind::Command(command) if command.code == TOO_MANY_REQUESTS => SourceError::Overloaded(message),
             ErrorKind::Command(command) => SourceError::Server {
@@ -69,10 +73,6 @@ impl SourceError {
             ErrorKind::Authentication { .. } => SourceError::Login(message),
             ErrorKind::InvalidArgument { .. } | ErrorKind::InvalidTlsConfig { .. } => SourceError::Uri(message),
             ErrorKind::InvalidResponse { .. } | ErrorKind::Bson(_) => SourceError::Answer(message),
-            // The driver has the errors of its monitors only as text.
-            _ if error.kind.to_string().contains(OUT_OF_FILES) => SourceError::Lost(format!(
-                "the agent has reached its limit of open files: {OPEN_FILES_CURE}"
-            )),
             _ => SourceError::Lost(message),
         }
     }
