@@ -67,11 +67,11 @@ impl Backup {
         let _one_at_a_time = self.node.membership.lock().await;
         let state = control.state();
         let known = state.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
-        let at_its_place = state
-            .nodes
-            .iter()
-            .filter(|(other, node)| **other != id && node.address == known.address);
-        let former = at_its_place.map(|(other, _)| *other).collect();
+        // A node whose removal was interrupted is still a member of the Raft group, and no status shows its vote.
+        let mut addresses = control.members();
+        addresses.extend(state.nodes.iter().map(|(other, node)| (*other, node.address.clone())));
+        addresses.retain(|other, address| *other != id && *address == known.address);
+        let former = addresses.into_keys().collect();
         let voters = control
             .add_voter(id, &known.address, &former)
             .await
