@@ -298,6 +298,8 @@ impl Backup {
         let set = self.node.set(id).await?;
         let state = self.node.ctx.control.state();
         let (_, record) = set.record()?;
+        // Before the tip, so that the head is never shown ahead of it.
+        let applied = set.live_status.applied();
         let oplog_range = oplog_range(&set, &state, record.incarnation).await?;
         let mut report = set.live_status.last_report();
         if let Some(read) = report.received {
@@ -341,7 +343,7 @@ impl Backup {
         };
         Ok(ReplicaSetStatus {
             role: sharding::role(&state, id, &report),
-            applied: set.live_status.applied().map(|a| a.ts.into()),
+            applied: applied.map(|a| a.ts.into()),
             lag_seconds: facts.lag_s(),
             scan: report.scan,
             problem: record.problem.clone().or(hinders).or(at_once),
