@@ -105,6 +105,10 @@ impl Run {
             {
                 clear_damage(&self.set, object).await?;
             }
+            if full && !comparer.position.has_differences {
+                // This trouble asks for a full comparison, so one that finds nothing to repair ends it too.
+                self.set.live_status.set_trouble("oplog", None);
+            }
             comparer.position = end_of_cycle(&comparer.position);
         }
         self.save(&comparer).await
