@@ -146,6 +146,7 @@ pub struct Elements<'a> {
 }
 
 /// The elements of a document or array, which is given as all its bytes.
+#[inline]
 pub fn elements(document: &[u8]) -> Elements<'_> {
     match body(document) {
         Ok(rest) => Elements { rest, fault: None },
@@ -156,6 +157,7 @@ pub fn elements(document: &[u8]) -> Elements<'_> {
     }
 }
 
+#[inline]
 fn body(document: &[u8]) -> Result<&[u8], BsonFault> {
     let length = length_at(document, 0)?;
     if document.len() < 5 || usize::try_from(length) != Ok(document.len()) {
@@ -221,7 +223,7 @@ fn zero_in(bytes: &[u8]) -> Option<usize> {
 }
 
 /// How many bytes a value of this type takes at the beginning of `bytes`. This may be more than there are.
-#[inline]
+#[inline(always)]
 pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonFault> {
     let counted = |least: i32, extra: usize| {
         let length = length_at(bytes, 0)?;
@@ -251,6 +253,7 @@ pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonFault> {
     }
 }
 
+#[inline]
 pub(crate) fn length_at(bytes: &[u8], at: usize) -> Result<i32, BsonFault> {
     let four = bytes
         .get(at..at + 4)
@@ -276,6 +279,7 @@ pub fn id_of(document: &[u8]) -> Result<Element<'_>, BsonFault> {
 }
 
 /// Splits the first document from the documents that follow it, as they are stored in a slice.
+#[inline]
 pub fn split_document(bytes: &[u8]) -> Result<(&[u8], &[u8]), BsonFault> {
     let length = length_at(bytes, 0)?;
     match usize::try_from(length) {

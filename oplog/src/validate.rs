@@ -1,4 +1,4 @@
-//! Checks that received bytes are valid BSON at every level. It does not recurse, so deep nesting cannot exhaust the stack.
+//! Checks that received bytes are valid BSON at every level. The depth is limited, so nesting cannot exhaust the stack.
 
 use headwater_model::limits;
 
@@ -13,14 +13,12 @@ pub fn document(bytes: &[u8]) -> Result<(), BsonFault> {
     if bytes.len() > limits::BSON_MAX_BYTES {
         return Err(BsonFault::TooLarge(bytes.len()));
     }
-    const USUAL_DEPTH: usize = 8;
-    let mut open = Vec::with_capacity(USUAL_DEPTH);
-    open.push(raw::elements(bytes));
-    while let Some(top) = open.last_mut() {
-        let Some(element) = top.next().transpose()? else {
-            open.pop();
-            continue;
-        };
+    elements(bytes, 1)
+}
+
+fn elements(document: &[u8], depth: usize) -> Result<(), BsonFault> {
+    for element in raw::elements(document) {
+        let element = element?;
         let inner = match element.kind {
             kind::DOCUMENT | kind::ARRAY => element.value,
             kind::CODE_WITH_SCOPE => scope(element.value)?,
@@ -29,10 +27,10 @@ pub fn document(bytes: &[u8]) -> Result<(), BsonFault> {
                 continue;
             }
         };
-        if open.len() >= limits::BSON_MAX_DEPTH {
+        if depth >= limits::BSON_MAX_DEPTH {
             return Err(BsonFault::TooDeep);
         }
-        open.push(raw::elements(inner));
+        elements(inner, depth + 1)?;
     }
     Ok(())
 }

@@ -99,7 +99,7 @@ enum Pause {
 /// Whether an entry changes the feature compatibility version, which is the last step of an upgrade: all members run the
 /// new program by then, and begin to store data in its formats.
 fn changes_compatibility(entry: &RawDocument) -> bool {
-    entry.get_str("ns").is_ok_and(|ns| ns == "admin.system.version")
+    matches!(headwater_oplog::raw::find(entry.as_bytes(), "ns"), Ok(Some(ns)) if ns.text() == Some(b"admin.system.version"))
         && entry
             .get_document("o2")
             .and_then(|key| key.get_str("_id"))
