@@ -29,6 +29,8 @@ pub struct StreamContext {
     pub incarnation: Incarnation,
     /// `buildInfo.version`.
     pub server_version: String,
+    /// Whether every daemon can read sync slices that consist of leaves.
+    pub sends_leaves: bool,
     /// What the poll reports.
     pub status: Status,
     /// Limits how fast the scans of all streams read.

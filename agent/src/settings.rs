@@ -36,6 +36,8 @@ pub struct AgentSettings {
     pub split_over_bytes: u64,
     /// The most parts of one collection.
     pub split_max_parts: u32,
+    /// From so many collections on, small ones are sent in common slices. Finding them reads the start of large ones twice.
+    pub many_collections: usize,
     /// How long one request to the service may take.
     pub request_timeout: Duration,
     /// How long the source may take to answer one command; selecting a server and connecting have their own, shorter limits.
@@ -61,11 +63,18 @@ impl AgentSettings {
             slice_bytes: limits::SYNC_SLICE_TARGET_BYTES,
             split_over_bytes: 1024 * MIB as u64,
             split_max_parts: 16,
+            many_collections: 32,
             request_timeout: Duration::from_secs(60),
             source_timeout: Duration::from_secs(120),
             poll_every: Duration::from_millis(500),
             orders_every: Duration::from_secs(1),
         }
+    }
+
+    /// The memory in which a scan in natural order sorts its documents. By default it covers a bulk insert of 16 MiB that
+    /// another one overtook.
+    pub fn window_bytes(&self) -> usize {
+        3 * self.slice_bytes
     }
 }
 

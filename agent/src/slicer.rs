@@ -49,11 +49,13 @@ impl Slicer {
         self.grow(document.len());
         self.payload.extend_from_slice(document);
         self.count += 1;
-        if self.payload.len() >= self.target {
-            self.close()
-        } else {
-            None
+        if self.payload.len() < self.target {
+            return None;
         }
+        let full = self.close();
+        // The next one is likely to fill up too, and growing would copy it.
+        self.grow(self.target + FIRST_CAPACITY);
+        full
     }
 
     /// Grows the buffer by doubling, but hardly beyond the size of a slice, since several are in memory at once. The

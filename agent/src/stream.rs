@@ -127,6 +127,7 @@ impl Stream {
             set,
             incarnation: reply.incarnation,
             server_version: request.server_version,
+            sends_leaves: reply.level > 1,
             status: Status::default(),
             rate: self.rate.clone(),
         };

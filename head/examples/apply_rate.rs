@@ -3,19 +3,16 @@
 //!
 //! `cargo run --release -p headwater-head --example apply_rate`
 
-use std::collections::VecDeque;
 use std::error::Error;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bson::{Document, doc};
 use bytes::Bytes;
-use headwater_head::{Begin, Builder, Head, SlicePayload, SliceSource};
+use headwater_head::{Begin, Builder, Head, SlicePayload};
 use headwater_model::{CollectionUuid, Incarnation, Optime, Ts, limits};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
-use headwater_store::objects::StoreError;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -64,15 +61,6 @@ fn entry(ts: u64, op: &str, o: Document, o2: Option<Document>) -> Outcome<Bytes>
     Ok(bson::serialize_to_vec(&entry)?.into())
 }
 
-struct Slices(VecDeque<SlicePayload>);
-
-#[async_trait]
-impl SliceSource for Slices {
-    async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-        Ok(self.0.pop_front())
-    }
-}
-
 async fn build(blocks: &Arc<MemoryBlocks>, head: &mut Head, documents: u64) -> Outcome<()> {
     let mut slices = Vec::new();
     let mut bytes = 0;
@@ -98,7 +86,7 @@ async fn build(blocks: &Arc<MemoryBlocks>, head: &mut Head, documents: u64) -> O
     let builder = Builder::new(blocks.clone());
     let mut runs = Vec::new();
     for slice in slices {
-        runs.push(builder.run(&meta, &mut Slices([slice].into())).await?);
+        runs.push(builder.run(&meta, &[slice]).await?);
     }
     let built = builder.merge(runs).await?;
     report("build, ids in no order", documents, bytes, start);

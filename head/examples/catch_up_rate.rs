@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bson::{RawDocument, doc};
 use bytes::Bytes;
-use headwater_head::{Begin, Builder, Head, SlicePayload, SliceSource};
+use headwater_head::{Begin, Builder, Head};
 use headwater_model::{CollectionUuid, Incarnation, Optime, ReplicaSetId, Ts, limits};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::frame::{self, Frame, FrameKind};
@@ -17,7 +17,6 @@ use headwater_protocol::slices::{OplogSliceHeader, documents};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
-use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::OplogStore;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -80,15 +79,6 @@ fn position(entry: &RawDocument) -> Outcome<Optime> {
     Ok(headwater_oplog::entry::position(entry.as_bytes())?)
 }
 
-struct Nothing;
-
-#[async_trait::async_trait]
-impl SliceSource for Nothing {
-    async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-        Ok(None)
-    }
-}
-
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
     let set: ReplicaSetId = "shop/rs0".parse()?;
@@ -108,7 +98,7 @@ async fn main() -> Outcome<()> {
         indexes: Vec::new(),
     };
     let builder = Builder::new(blocks.clone());
-    let run = builder.run(&meta, &mut Nothing).await?;
+    let run = builder.run(&meta, &[]).await?;
     head.add_collection(&meta, builder.merge(vec![run]).await?);
     let store = Arc::new(OplogStore::open(Arc::new(MemoryObjects::new()), "p/", &set, incarnation).await?);
     store.begin(begin).await?;

@@ -32,7 +32,7 @@ pub mod tree;
 mod yield_budget;
 
 pub use audit::Audited;
-pub use build::{Builder, Built, SlicePayload, SliceSource, SortedRun};
+pub use build::{Builder, Built, SlicePayload, SortedRun};
 pub use collection::Collection;
 pub use compact::{CompactionJob, CompactionResult, MissingDocument};
 pub use error::{HeadError, HeadFault};

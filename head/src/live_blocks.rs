@@ -58,7 +58,7 @@ mod tests {
     use headwater_store::memory_blocks::MemoryBlocks;
 
     use super::*;
-    use crate::build::{Builder, SlicePayload, SliceSource};
+    use crate::build::{Builder, SlicePayload};
     use crate::head::{Begin, Head};
     use crate::test_support::{at, block_on, raw, uuid};
 
@@ -81,15 +81,6 @@ mod tests {
         }
     }
 
-    struct One(Option<SlicePayload>);
-
-    #[async_trait::async_trait]
-    impl SliceSource for One {
-        async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-            Ok(self.0.take())
-        }
-    }
-
     #[test]
     fn what_is_visited_is_all_that_a_head_needs_and_a_second_time_nothing_is_entered() {
         block_on(async {
@@ -105,12 +96,12 @@ mod tests {
             let payload: Vec<u8> = (0..30_000)
                 .flat_map(|n| raw(&doc! { "_id": n, "text": "x".repeat(200) }).to_vec())
                 .collect();
-            let mut slices = One(Some(SlicePayload {
+            let slices = [SlicePayload {
                 number: 0,
                 payload: payload.into(),
-            }));
+            }];
             let builder = Builder::new(blocks.clone());
-            let run = builder.run(&meta, &mut slices).await.unwrap();
+            let run = builder.run(&meta, &slices).await.unwrap();
             let built = builder.merge(vec![run]).await.unwrap();
             let begin = Begin {
                 tail_after: at(1),

@@ -12,7 +12,7 @@ pub(crate) struct SortKey {
 impl SortKey {
     pub(crate) fn new(bytes: Bytes) -> Self {
         SortKey {
-            head: head(&bytes),
+            head: headwater_block::sort::key_start(&bytes),
             bytes,
         }
     }
@@ -20,12 +20,4 @@ impl SortKey {
     pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
-}
-
-/// The first 16 bytes as a number, padded with zeros. If two of these differ, the keys are in the same order.
-pub(crate) fn head(key: &[u8]) -> u128 {
-    let mut head = [0; 16];
-    let len = key.len().min(16);
-    head[..len].copy_from_slice(&key[..len]);
-    u128::from_be_bytes(head)
 }

@@ -1,7 +1,7 @@
 //! Trees of blocks: sorted records, split into nodes by their content, built bottom-up.
 //!
 //! A tree maps key bytes to value bytes; it knows nothing of documents. Leaves hold records, interior nodes hold one
-//! [`Entry`] per child. Only the content of a node decides where it ends ([`boundary`]). So the same records always
+//! [`Entry`] per child. Only the content of a node decides where it ends ([`headwater_block::boundary`]). So the same records always
 //! give the same blocks, whichever process wrote them and in however many steps, and a change moves only nearby
 //! boundaries.
 //!
@@ -9,13 +9,11 @@
 //! conditions: the writer is at a boundary of that level, and the subtree is *sealed*: every node at its right edge
 //! ended by its own content, not because the records ended or a large record followed.
 
-mod boundary;
 mod cursor;
-mod node;
 mod writer;
 
 pub use cursor::{Cursor, Position, find};
-pub use node::{Entry, Interior, Leaf, Node, NodeFault};
+pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
 pub use writer::TreeWriter;
 
 use bytes::Bytes;

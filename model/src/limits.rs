@@ -61,6 +61,15 @@ pub const OPEN_HANDSHAKE_MAX_BYTES: usize = 16 * 1024;
 pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
 /// …and never has more than this, unless a single document is larger.
 pub const SYNC_SLICE_MAX_BYTES: usize = 15 * MIB;
+/// A slice of leaves is closed at [`SYNC_SLICE_TARGET_BYTES`] compressed, or at so many times as much BSON, which is read again if
+/// the scan is interrupted.
+pub const SYNC_LEAVES_MAX_RATIO: usize = 4;
+/// The most that the leaves of one slice may decompress to, one after the other: a full slice and a document of the greatest
+/// size, with keys of twice their length.
+pub const SYNC_LEAVES_MAX_RAW_BYTES: usize =
+    3 * (SYNC_LEAVES_MAX_RATIO * SYNC_SLICE_TARGET_BYTES + DOCUMENT_MAX_BYTES + MIB);
+/// The most bytes in which a slice lists its leaves: 80 000 leaves, several times as many as so much data can give.
+pub const SYNC_LEAF_LIST_MAX_BYTES: usize = MIB;
 /// An oplog slice is closed at this much BSON…
 pub const OPLOG_SLICE_TARGET_BYTES: usize = 4 * MIB;
 /// …or at this age, in milliseconds.
@@ -111,6 +120,8 @@ pub const BUILD_RUN_SLICES: u32 = 4;
 pub const BUILD_RUNS_AT_ONCE: usize = 2;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
+/// Collections that it reads at once, so that thousands of small ones do not each wait for the store. Each holds a block.
+pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.

@@ -52,6 +52,12 @@ impl DocumentKey {
 
     /// Appends the key of a document, to collect many keys in one buffer. After an error, a part of the key may be there.
     pub fn append(out: &mut Vec<u8>, document: &[u8]) -> Result<(), BsonFault> {
+        // Most documents begin so, and an initial sync asks twice for the key of each.
+        if let Some([_, _, _, _, kind::OBJECT_ID, b'_', b'i', b'd', 0, id @ .., _]) = document.first_chunk::<22>() {
+            out.push(class(kind::OBJECT_ID));
+            out.extend_from_slice(id);
+            return Ok(());
+        }
         let id = raw::id_of(document)?;
         value_key(out, id.kind, id.value, 0)
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::diff::{DiffFault, NameOrder, v1, v2};
 use crate::raw::{self, BsonFault, Writer};
 
-pub use layout::RecordFault;
+pub use layout::{DOCUMENT as PLAIN_DOCUMENT, RecordFault};
 
 /// What one layer holds for one document.
 #[derive(Clone, Debug, PartialEq, Eq)]

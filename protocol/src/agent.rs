@@ -5,7 +5,7 @@
 //! | `POST /agent/v1/orders` | [`OrdersRequest`] → [`OrdersReply`], once a second; also the agent's heartbeat |
 //! | `POST /agent/v1/{deployment}/{set}/open` | [`OpenRequest`] → [`OpenReply`] |
 //! | `POST /agent/v1/{deployment}/{set}/sync/begin` | frame `SyncBegin` ([`SyncBeginHeader`]) → [`Accepted`] |
-//! | `POST /agent/v1/{deployment}/{set}/sync/slice` | frame `SyncSlice` → [`Accepted`] |
+//! | `POST /agent/v1/{deployment}/{set}/sync/slice` | frame `SyncSlice`, or `SyncLeaves` and its leaves → [`Accepted`] |
 //! | `POST /agent/v1/{deployment}/{set}/sync/end` | [`SyncEnd`] → [`Accepted`] |
 //! | `POST /agent/v1/{deployment}/{set}/oplog` | frame `OplogSlice` → [`OplogAck`] |
 //! | `POST /agent/v1/{deployment}/{set}/documents` | one or more frames `Documents` → [`Accepted`] |
@@ -258,6 +258,10 @@ pub struct SyncEnd {
     pub stop: Optime,
     /// Collections that were dropped during their scan, so their parts may be incomplete.
     pub dropped: Vec<CollectionUuid>,
+    /// How many slices of [`crate::slices::SMALL_COLLECTIONS`] the scan relies on. Later ones, and other slices of the
+    /// collections in them, come from an agent that was replaced, and may have been read after `stop`.
+    #[serde(default)]
+    pub small_slices: u32,
 }
 
 /// The request was carried out, and the result is durable.

@@ -43,19 +43,16 @@ pub enum FrameKind {
     SyncBegin = 4,
     /// An image manifest.
     Image = 5,
+    /// Leaves of an initial sync, which follow the frame. It is sent, but not stored.
+    SyncLeaves = 6,
+    /// The ids and keys of such leaves, stored in their place.
+    SyncLeafList = 7,
 }
 
 impl FrameKind {
-    fn from_byte(byte: u8) -> Option<Self> {
-        [
-            Self::SyncSlice,
-            Self::OplogSlice,
-            Self::Documents,
-            Self::SyncBegin,
-            Self::Image,
-        ]
-        .into_iter()
-        .find(|kind| *kind as u8 == byte)
+    /// Whether these bytes claim to begin with a frame of this kind.
+    pub fn begins(self, bytes: &[u8]) -> bool {
+        bytes.get(5) == Some(&(self as u8))
     }
 }
 
@@ -159,6 +156,12 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
 }
 
 impl Frame {
+    /// Like [`Frame::open`] for a frame that other bytes follow, which are returned.
+    pub fn open_first(kind: FrameKind, mut bytes: Bytes) -> Result<(Frame, Bytes), FrameError> {
+        let len = FIXED + u32_at(&bytes, 8) + u32_at(&bytes, 12) + CHECKSUM;
+        Ok((Frame::open(kind, bytes.split_to(len.min(bytes.len())))?, bytes))
+    }
+
     /// Verifies lengths, kind and checksum.
     pub fn open(kind: FrameKind, bytes: Bytes) -> Result<Frame, FrameError> {
         if bytes.len() < FIXED + CHECKSUM {
@@ -174,7 +177,7 @@ impl Frame {
         if bytes[4] != VERSION {
             return Err(FrameError::Version(bytes[4]));
         }
-        if FrameKind::from_byte(bytes[5]) != Some(kind) {
+        if !kind.begins(&bytes) {
             return Err(FrameError::Kind {
                 expected: kind,
                 found: bytes[5],

@@ -28,7 +28,12 @@ pub struct OplogSliceHeader {
     pub count: u32,
 }
 
+/// Stands for the collection in slices that have several whole collections. They form part 0, which never ends;
+/// [`crate::agent::SyncEnd::small_slices`] says how many of them count. No server makes this UUID.
+pub const SMALL_COLLECTIONS: CollectionUuid = CollectionUuid([0; 16]);
+
 /// Header of a frame of kind `SyncSlice`. Payload: documents of one collection, raw BSON back to back, in the order of the scan.
+/// Frames of the kinds `SyncLeaves` and `SyncLeafList` have the same header, and a part may have slices of both forms.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SyncSliceHeader {
     /// The replica set.
@@ -44,7 +49,7 @@ pub struct SyncSliceHeader {
     pub plan: String,
     /// Numbers the slices of a part from 0 without a gap.
     pub number: u32,
-    /// Number of documents; 0 only in the last slice of a part.
+    /// Number of documents; 0 only in the last slice of a part, and for [`SMALL_COLLECTIONS`].
     pub count: u32,
     /// Where the scan of this part continues after this slice. Only the agent interprets it.
     pub resume: bson::Document,

@@ -55,6 +55,10 @@ impl AgentMachine {
                 if let Some((slice_bytes, split_over_bytes)) = parts.draw.slices {
                     (settings.slice_bytes, settings.split_over_bytes) = (slice_bytes, split_over_bytes);
                 }
+                // For every third agent, the few collections of a simulation count as many.
+                if seed.is_multiple_of(3) {
+                    settings.many_collections = 1;
+                }
                 settings.source_timeout = Duration::from_secs(20);
                 let reach = Connections {
                     open_files: None,

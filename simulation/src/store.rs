@@ -154,6 +154,14 @@ impl Store {
         self.lock().rotten.push(was);
     }
 
+    /// Whether the index of a pack names this block, or did before it rotted.
+    pub fn has_block(&self, id: &headwater_model::BlockId) -> bool {
+        let names =
+            |pack: &[u8]| pack.starts_with(b"HWPACK") && pack.windows(id.0.len()).rev().any(|bytes| bytes == id.0);
+        self.bare().contents().values().rev().any(|object| names(object))
+            || self.lock().rotten.iter().any(|was| names(was))
+    }
+
     /// Whether the store has exactly these bytes, or had them before a bit flipped.
     pub fn holds(&self, bytes: &[u8]) -> bool {
         if self.lock().rotten.iter().any(|was| was == bytes) {

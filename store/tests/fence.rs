@@ -10,7 +10,7 @@ use bytes::Bytes;
 use fixture::{INCARNATION, replica_set};
 use headwater_host::Host;
 use headwater_model::Epoch;
-use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::backend::memory::{Fault, MemoryObjects, Method};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 use headwater_store::repository::Repository;
@@ -83,4 +83,26 @@ async fn a_reader_is_never_fenced_and_never_writes() {
         reader.images(INCARNATION).put("b", b"image").await,
         Err(StoreError::Refused { .. })
     ));
+}
+
+#[tokio::test]
+async fn packed_blocks_are_confirmed_only_if_the_next_owner_will_find_them() {
+    let objects = MemoryObjects::new();
+    let former = open(&objects, 4).await.unwrap();
+    // A pending block is not durable, so it does not count as stored.
+    let id = former.blocks().put(Bytes::from_static(b"leaf")).await.unwrap();
+    let blocks = vec![(id, headwater_block::stored::pack(b"leaf")); 2];
+    let (calls, seen) = std::sync::mpsc::channel();
+    objects.set_hook(move |call| {
+        calls.send((call.method, call.key.contains("/fence/"))).unwrap();
+        Fault::Succeed
+    });
+    let (check, write) = ((Method::List, true), (Method::PutNew, false));
+    for expected in [vec![check, write, check], vec![check]] {
+        former.blocks().put_packed(blocks.clone()).await.unwrap();
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), expected);
+    }
+    let present = open(&objects, 5).await.unwrap();
+    assert_eq!(present.blocks().get(id).await.unwrap(), "leaf");
+    assert!(is_fenced(former.blocks().put_packed(blocks).await));
 }

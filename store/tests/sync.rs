@@ -70,6 +70,7 @@ fn planned(plan: &str, part: u32, number: u32, last: bool) -> Frame {
 
 fn end() -> SyncEnd {
     SyncEnd {
+        small_slices: 0,
         incarnation: INCARNATION,
         stop: at(9),
         dropped: Vec::new(),
@@ -130,7 +131,7 @@ async fn slices_are_taken_in_order_and_once_and_progress_survives_reopening() {
     );
     assert_eq!(
         again.read(&stored(2)).await.unwrap(),
-        slice(0, 2, false).payload().unwrap()
+        headwater_store::sync_store::SliceContent::Documents(slice(0, 2, false).payload().unwrap())
     );
 }
 

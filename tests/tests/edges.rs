@@ -88,6 +88,31 @@ async fn thousands_of_collections_come_back() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_are_stored_once_whatever_the_order_of_their_ids() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = source(&env).await?;
+    let db = source.client().database("shop");
+    let document = |id: i32| doc! { "_id": id, "token": bson::Uuid::new(), "text": "x".repeat(3000) };
+    // Each collection has 48 MB, more than an agent sorts in memory.
+    let ids = 0..16_384;
+    db.collection("nearly ascending")
+        .insert_many(ids.clone().map(|n| document(n ^ 1023)))
+        .await?;
+    db.collection("scattered")
+        .insert_many(ids.map(|n: i32| document(n.reverse_bits())))
+        .await?;
+    let headwater = backed_up(&env, &source).await?;
+    let groom = headwater.json(&["groom", "run", "default", "--dry-run"]).await?;
+    let bytes = |name: &str| {
+        groom[0]["last"][name]
+            .as_u64()
+            .with_context(|| format!("no {name} in {groom}"))
+    };
+    ensure!(bytes("dead_bytes")? < bytes("living_bytes")? / 4, "{groom}");
+    comes_back(&env, &headwater, &source).await.map(drop)
+}
+
 /// A document of exactly the maximum size.
 fn largest(id: i32) -> Document {
     let empty = doc! { "_id": id, "text": "" };

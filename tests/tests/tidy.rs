@@ -8,34 +8,36 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 19] = [
+const CRATES: [(&str, &[&str]); 20] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
     ("protocol", &["model"]),
+    ("block", &["model", "oplog", "protocol"]),
     ("query", &["model", "oplog"]),
     ("wire", &["model", "host", "oplog", "protocol", "query"]),
     ("config", &["model"]),
     ("mongo", &["model"]),
-    ("store", &["model", "host", "mongo", "protocol"]),
-    ("head", &["model", "oplog", "protocol", "store"]),
+    ("store", &["model", "block", "host", "mongo", "protocol"]),
+    ("head", &["model", "block", "oplog", "protocol", "store"]),
     (
         "restore",
         &["model", "head", "mongo", "oplog", "protocol", "query", "store"],
     ),
     ("cluster", &["model", "host"]),
-    ("agent", &["model", "host", "mongo", "oplog", "protocol"]),
+    ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
     (
         "actors",
         &[
-            "model", "cluster", "head", "host", "mongo", "oplog", "protocol", "query", "restore", "store",
+            "model", "block", "cluster", "head", "host", "mongo", "oplog", "protocol", "query", "restore", "store",
         ],
     ),
     ("service", &["model", "actors", "cluster", "host", "protocol"]),
     (
         "simulation",
         &[
-            "model", "actors", "agent", "cluster", "head", "host", "oplog", "protocol", "restore", "service", "store",
+            "model", "actors", "agent", "block", "cluster", "head", "host", "oplog", "protocol", "restore", "service",
+            "store",
         ],
     ),
     (
@@ -119,7 +121,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
 ];
 
 /// Crates without a runtime and files.
-const WITHOUT_TOKIO: [&str; 5] = ["model", "oplog", "protocol", "query", "config"];
+const WITHOUT_TOKIO: [&str; 6] = ["model", "block", "oplog", "protocol", "query", "config"];
 
 const LONGEST_FILE: usize = 700;
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_cluster::{Command, HoldCause, ReplicaSet, State};
+use headwater_block::slice::LeafSlice;
+use headwater_cluster::{Command, HoldCause, Level, ReplicaSet, State};
 use headwater_model::{Incarnation, Optime, Phase};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
@@ -88,8 +89,38 @@ impl ReplicaSetContext {
 
     /// Takes a sync slice.
     pub async fn sync_slice(&self, bytes: Bytes) -> Result<Accepted, Refusal> {
-        let frame = self.opened(FrameKind::SyncSlice, bytes).await?;
-        let header: SyncSliceHeader = frame.header().map_err(Refusal::invalid)?;
+        let (stores, frame) = if FrameKind::SyncLeaves.begins(&bytes) {
+            self.store_leaves(bytes).await?
+        } else {
+            let frame = self.opened(FrameKind::SyncSlice, bytes).await?;
+            (
+                self.transferring(&frame.header().map_err(Refusal::invalid)?).await?,
+                frame,
+            )
+        };
+        stores.sync.put(frame).await?;
+        self.head_waker.wake();
+        Ok(Accepted {})
+    }
+
+    /// Verifies the leaves of a slice, makes them durable as blocks, and returns their list. Nothing but that list refers to
+    /// them until the head is built, which is why no groom begins during an initial sync.
+    async fn store_leaves(&self, bytes: Bytes) -> Result<(Stores, Frame), Refusal> {
+        if self.ctx.control.state().level == Level::FIRST {
+            let message = "not every daemon can read a slice of leaves: open the stream again";
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let slice = LeafSlice::open(bytes).map_err(Refusal::invalid)?;
+        let stores = self.transferring(&slice.header).await?;
+        let naming = self.repository.blocks().naming();
+        let verified = self.ctx.host.blocking(move || slice.verify(|raw| naming.id(raw))).await;
+        let verified = verified.map_err(Refusal::invalid)?;
+        self.repository.blocks().put_packed(verified.blocks).await?;
+        Ok((stores, verified.list))
+    }
+
+    /// The stores, provided that this slice is expected now.
+    async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, Refusal> {
         self.same_set(&header.replica_set)?;
         let (record, stores) = self.current(header.incarnation).await?;
         if record.phase != Phase::Transferring {
@@ -98,9 +129,7 @@ impl ReplicaSetContext {
                 "no sync slices are expected now: open the stream again",
             ));
         }
-        stores.sync.put(frame).await?;
-        self.head_waker.wake();
-        Ok(Accepted {})
+        Ok(stores)
     }
 
     /// Takes the end of the scan: from here on the Sync child works.
@@ -318,4 +347,4 @@ impl ReplicaSetContext {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

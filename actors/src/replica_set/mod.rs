@@ -7,7 +7,7 @@ pub mod comparison;
 pub mod health;
 pub mod holds;
 pub mod image_requests;
-mod ingest;
+pub(crate) mod ingest;
 pub mod live_status;
 pub mod scratch;
 pub mod standing;

@@ -7,7 +7,7 @@ use headwater_cluster::ImageRef;
 use headwater_head::inspect::needs;
 use headwater_head::{CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument};
 use headwater_host::{Task, TaskEnded};
-use headwater_model::{Incarnation, Optime};
+use headwater_model::{Incarnation, Optime, Phase};
 use headwater_store::blocks::Blocks;
 use tokio::sync::OwnedMutexGuard;
 
@@ -217,11 +217,14 @@ impl HeadStore {
     /// recorded as damaged, too.
     async fn require_intact(&self, image: &Image) -> Result<(), Fault> {
         let lost = self.set.repository.blocks().lost();
-        let (state, _) = self.set.record()?;
+        let (state, record) = self.set.record()?;
         if lost.is_empty() || state.damage_of_head(&self.set.id).is_some() {
             return Ok(());
         }
         match needs(&blocks(&self.set), image, &lost).await? {
+            true if record.phase == Phase::Building => Err(Fault::Retry(
+                "blocks of the initial sync are lost; if this error stays, resync this deployment".to_owned(),
+            )),
             true => Err(Fault::Retry(
                 "blocks that only the head needed are lost; it is rebuilt from its last image".to_owned(),
             )),

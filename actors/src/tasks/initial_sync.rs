@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
 use headwater_cluster::Command;
 use headwater_cluster::ReplicaSet;
 use headwater_head::{Head, MissingDocument};
@@ -317,8 +318,10 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 async fn validate_head(head: &Head) -> Result<(), Fault> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
-    for collection in head.collections() {
-        let audited = head.audit(collection.uuid(), one_in).await?;
+    let audits = stream::iter(head.collections()).map(|one| async move { (one, head.audit(one.uuid(), one_in).await) });
+    let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
+    while let Some((collection, audited)) = audits.next().await {
+        let audited = audited?;
         if audited.records != collection.documents() {
             let namespace = collection.namespace();
             let (found, counted) = (audited.records, collection.documents());

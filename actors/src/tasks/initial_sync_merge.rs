@@ -9,18 +9,18 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::AbortHandle;
 use futures::stream::{FuturesUnordered, StreamExt};
-use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SliceSource, SortedRun};
+use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::{CollectionUuid, limits};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
-use headwater_store::objects::StoreError;
-use headwater_store::sync_store::{Arrived, SliceRef, SyncStore};
+use headwater_protocol::slices::SMALL_COLLECTIONS;
+use headwater_store::sync_store::{Arrived, SliceContent, SliceRef, SyncStore};
 
 use crate::base::worker::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
 
-/// Consecutive slices of one part that become one run. Groups sort in the order of the runs in their collection.
+/// Consecutive slices of one part that become runs together. Groups sort in the order of the runs in their collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     collection: CollectionUuid,
@@ -66,8 +66,8 @@ pub struct InitialSyncMerge {
     metas: BTreeMap<CollectionUuid, Arc<CollectionMeta>>,
     grouped: Grouped,
     waiting: std::collections::VecDeque<Group>,
-    building: Running<(Group, SortedRun)>,
-    runs: BTreeMap<Group, SortedRun>,
+    building: Running<(Group, Vec<SortedRun>)>,
+    runs: BTreeMap<Group, Vec<SortedRun>>,
     aborts: Vec<AbortHandle>,
 }
 
@@ -115,14 +115,14 @@ impl InitialSyncMerge {
         let Some(meta) = self.metas.get(&group.collection).cloned() else {
             return;
         };
-        let (builder, mut slices) = (self.builder.clone(), Slices::of(group, &self.sync));
-        let run = async move { Ok((group, builder.run(&meta, &mut slices).await?)) };
+        let (builder, sync) = (self.builder.clone(), self.sync.clone());
+        let run = async move { Ok((group, runs_of(group, &meta, &sync, &builder).await?)) };
         let task = self.host.spawn(run);
         self.aborts.push(task.abort_handle());
         self.building.push(task);
     }
 
-    fn store_run(&mut self, run: Result<Result<(Group, SortedRun), HeadError>, TaskEnded>) -> Result<(), Fault> {
+    fn store_run(&mut self, run: Result<Result<(Group, Vec<SortedRun>), HeadError>, TaskEnded>) -> Result<(), Fault> {
         let (group, run) = run??;
         self.runs.insert(group, run);
         Ok(())
@@ -142,12 +142,18 @@ impl InitialSyncMerge {
         let mut head = Head::new(blocks(set), &self.begin.server_version, begin_at)?;
         let mut runs: BTreeMap<CollectionUuid, Vec<SortedRun>> = BTreeMap::new();
         for (group, run) in std::mem::take(&mut self.runs) {
-            runs.entry(group.collection).or_default().push(run);
+            runs.entry(group.collection).or_default().extend(run);
         }
+        runs.extend(self.small_collections().await?);
         let mut merging: Running<(Arc<CollectionMeta>, Built)> = FuturesUnordered::new();
         for meta in self.metas.values() {
             let (meta, builder) = (meta.clone(), self.builder.clone());
             let runs = runs.remove(&meta.uuid).unwrap_or_default();
+            // There is nothing to merge then, so a task would only cost time.
+            if runs.len() <= 1 {
+                head.add_collection(&meta, builder.merge(runs).await?);
+                continue;
+            }
             if merging.len() >= limits::BUILD_RUNS_AT_ONCE
                 && let Some(built) = merging.next().await
             {
@@ -164,6 +170,31 @@ impl InitialSyncMerge {
         }
         Ok(head)
     }
+
+    /// The runs of the collections that came whole in common slices. They replace any others.
+    async fn small_collections(&self) -> Result<BTreeMap<CollectionUuid, Vec<SortedRun>>, Fault> {
+        let end = self.sync.ended().await?;
+        let end = end.ok_or_else(|| Fault::Blocked("the end of the scan is gone; resync this replica set".into()))?;
+        let mut runs = BTreeMap::new();
+        for number in 0..end.small_slices {
+            let slice = SliceRef {
+                collection: SMALL_COLLECTIONS,
+                part: 0,
+                number,
+            };
+            let SliceContent::Leaves(collections) = self.sync.read(&slice).await? else {
+                return Err(Fault::Blocked(
+                    "a slice of small collections has no leaves; resync this replica set".into(),
+                ));
+            };
+            for (uuid, leaves) in collections {
+                if let Some(meta) = self.metas.get(&uuid) {
+                    runs.insert(uuid, self.builder.adopt(meta, &leaves).await?);
+                }
+            }
+        }
+        Ok(runs)
+    }
 }
 
 impl Drop for InitialSyncMerge {
@@ -172,45 +203,81 @@ impl Drop for InitialSyncMerge {
     }
 }
 
-/// The slices of one group, read when the builder asks for them.
-struct Slices {
-    store: Arc<SyncStore>,
+/// The runs of a group, in the order of its slices. These have both forms if the agent was upgraded between them.
+async fn runs_of(
     group: Group,
-    next: u32,
-}
-
-impl Slices {
-    fn of(group: Group, store: &Arc<SyncStore>) -> Slices {
-        Slices {
-            store: store.clone(),
-            group,
-            next: group.from,
+    meta: &CollectionMeta,
+    sync: &SyncStore,
+    builder: &Builder,
+) -> Result<Vec<SortedRun>, HeadError> {
+    let (mut runs, mut plain, mut leaves) = (Vec::new(), Vec::new(), Vec::new());
+    let Group { collection, part, .. } = group;
+    for number in group.from..group.to {
+        match sync
+            .read(&SliceRef {
+                collection,
+                part,
+                number,
+            })
+            .await?
+        {
+            SliceContent::Documents(payload) => {
+                runs.extend(builder.adopt(meta, &std::mem::take(&mut leaves)).await?);
+                plain.push(SlicePayload { number, payload });
+            }
+            SliceContent::Leaves(more) => {
+                runs.push(builder.run(meta, &std::mem::take(&mut plain)).await?);
+                leaves.extend(more.into_iter().flat_map(|(_, leaves)| leaves));
+            }
         }
     }
-}
-
-#[async_trait::async_trait]
-impl SliceSource for Slices {
-    async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-        if self.next == self.group.to {
-            return Ok(None);
-        }
-        let slice = SliceRef {
-            collection: self.group.collection,
-            part: self.group.part,
-            number: self.next,
-        };
-        self.next += 1;
-        Ok(Some(SlicePayload {
-            number: slice.number,
-            payload: self.store.read(&slice).await?,
-        }))
-    }
+    runs.push(builder.run(meta, &plain).await?);
+    runs.extend(builder.adopt(meta, &leaves).await?);
+    Ok(runs)
 }
 
 #[cfg(test)]
 mod tests {
+    use headwater_protocol::agent::SyncEnd;
+    use headwater_protocol::slices::SyncSliceHeader;
+
     use super::*;
+    use crate::replica_set::ingest::tests::{COLLECTION, at, begin, header, leaves, raise_level, registered, slice};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn of_two_copies_of_a_small_collection_only_that_of_the_ending_agent_counts() {
+        for (count, small_slices, documents) in [(5, 0, 1), (5, 1, 5), (0, 1, 0)] {
+            let set = registered().await;
+            raise_level(&set).await;
+            set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
+            let small = SyncSliceHeader {
+                collection: SMALL_COLLECTIONS,
+                count,
+                last: false,
+                ..header(&set)
+            };
+            let incarnation = small.incarnation;
+            set.sync_slice(leaves(small)).await.unwrap();
+            set.sync_slice(slice(&set)).await.unwrap();
+            set.sync_end(SyncEnd {
+                incarnation,
+                stop: at(9),
+                dropped: Vec::new(),
+                small_slices,
+            })
+            .await
+            .unwrap();
+            let sync = set.stores(incarnation).await.unwrap().sync;
+            let head = InitialSyncMerge::open(&set, &sync)
+                .await
+                .unwrap()
+                .unwrap()
+                .finish(&set)
+                .await
+                .unwrap();
+            assert_eq!(head.collection(COLLECTION).unwrap().documents(), documents);
+        }
+    }
 
     fn arrived(part: u32, slices: u32, done: bool) -> Arrived {
         Arrived {

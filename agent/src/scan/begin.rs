@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 
 use bson::{Bson, doc};
+use futures::{StreamExt, TryStreamExt};
 use headwater_model::{Optime, Ts};
 use headwater_protocol::agent::{CollectionMeta, StreamFault, SyncBeginHeader};
 use headwater_protocol::frame::{self, FrameKind};
@@ -98,8 +99,14 @@ pub async fn begin(ctx: &StreamContext) -> Result<Infallible, StreamError> {
     let mut listing = listing::list(&node, &ctx.server_version).await?;
     let mut payload = Vec::new();
     let mut count = 0;
-    for found in listing.collections.values() {
-        let Some(indexes) = listing::indexes(&node, found, &ctx.server_version).await? else {
+    let all: Vec<&listing::FoundCollection> = listing.collections.values().collect();
+    let indexes = futures::stream::iter(0..all.len()).map(|at| listing::indexes(&node, all[at], &ctx.server_version));
+    let indexes: Vec<_> = indexes
+        .buffered(ctx.settings.scans_at_once.max(1))
+        .try_collect()
+        .await?;
+    for (found, indexes) in all.into_iter().zip(indexes) {
+        let Some(indexes) = indexes else {
             continue;
         };
         let name = found.namespace.to_string();

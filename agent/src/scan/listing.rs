@@ -32,12 +32,21 @@ impl FoundCollection {
         matches!(self.options.get("timeseries"), Ok(Some(_)))
     }
 
+    /// Whether it is capped, so that the order of its documents is data.
+    pub fn is_capped(&self) -> bool {
+        matches!(raw::find(self.options.as_bytes(), "capped"), Ok(Some(capped)) if capped.is_true())
+    }
+
+    /// Whether it is `system.views`, which the agent may not read.
+    pub fn holds_views(&self) -> bool {
+        self.namespace.coll == "system.views"
+    }
+
     /// Whether it can be scanned in ranges of `_id`. Not if its order is data, or if its `_id`s are sorted by other rules.
     pub fn may_split(&self) -> bool {
-        let capped = self.options.get_bool("capped").unwrap_or(false);
         let collation = matches!(self.options.get("collation"), Ok(Some(_)));
         let without_id_index = matches!(self.options.get_bool("autoIndexId"), Ok(false));
-        !capped && !collation && !without_id_index && !self.is_clustered()
+        !self.is_capped() && !collation && !without_id_index && !self.is_clustered()
     }
 }
 

@@ -10,40 +10,42 @@
 
 pub mod begin;
 pub mod listing;
+mod method;
 pub mod node;
+mod pack;
 pub mod part;
 pub mod plan;
 pub mod read;
 pub mod remarks;
+mod small;
 pub mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bson::{RawDocumentBuf, doc, rawdoc};
 use futures::{StreamExt, TryStreamExt};
 use headwater_model::CollectionUuid;
 use headwater_protocol::agent::{SyncBegun, SyncEnd};
 use headwater_protocol::slices::PartProgress;
 
-use self::listing::{FoundCollection, Listing};
+use self::listing::Listing;
 use self::node::ScanNode;
 use self::part::{Job, Outcome, StartGate};
-use self::plan::{Method, Part, RemainingScan};
+use self::plan::{DocumentCount, Part, RemainingScan};
 use crate::context::{StreamContext, StreamError};
+use crate::source::Member;
 use crate::source::member::numbers;
 use crate::source::oplog::ReadConcern;
-use crate::source::{Member, SourceError};
-
-/// Documents to sample for each part, to find its boundaries.
-const SAMPLE_PER_PART: u32 = 24;
 
 /// Continues an initial sync until the service has accepted its end.
 pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), StreamError> {
     let nodes = Arc::new(ScanNode::new(ctx.clone()));
     let node = nodes.get().await?;
     let listing = lasting(ctx, &node).await?;
-    let (jobs, mut dropped) = plan(ctx, &node, &listing, begun).await?;
+    let small = small::run(ctx, &nodes, &listing, begun).await?;
+    let (jobs, mut dropped) = plan(ctx, &nodes.get().await?, &listing, begun, &small.collections).await?;
+    // Only now, or the scan would seem complete until the sizes of the others are known.
+    estimate(ctx, small.counted);
     let shared = ctx.clone();
     let outcomes = futures::stream::iter(jobs)
         .map(move |job| part::run(shared.clone(), nodes.clone(), job))
@@ -62,6 +64,7 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
         incarnation: ctx.incarnation,
         stop,
         dropped: dropped.into_iter().collect(),
+        small_slices: small.slices,
     };
     tracing::info!(set = %ctx.set, stop = %end.stop, dropped = end.dropped.len(), "the scan is complete");
     ctx.service.sync_end(&ctx.set, &end).await?;
@@ -102,6 +105,7 @@ async fn plan(
     node: &Member,
     listing: &Listing,
     begun: &SyncBegun,
+    sent: &BTreeSet<CollectionUuid>,
 ) -> Result<(Vec<Job>, BTreeSet<CollectionUuid>), StreamError> {
     let mut progress: BTreeMap<CollectionUuid, Vec<PartProgress>> = BTreeMap::new();
     for part in &begun.parts {
@@ -113,20 +117,22 @@ async fn plan(
         let stored = progress.remove(uuid).unwrap_or_default();
         let left = plan::left(*uuid, &stored)?;
         count_stored(ctx, &stored);
-        if left == RemainingScan::Parts(Vec::new()) {
+        if left == RemainingScan::Parts(Vec::new()) || (stored.is_empty() && sent.contains(uuid)) {
             continue;
         }
         let Some(found) = listing.collections.get(uuid) else {
             dropped.insert(*uuid);
             continue;
         };
-        let views = (found.namespace.coll == "system.views")
+        let views = found
+            .holds_views()
             .then(|| listing.views.get(&found.namespace.db).cloned().unwrap_or_default());
-        let size = size(ctx, node, found).await;
+        let size = method::size(node, found).await;
+        estimate(ctx, size);
         let parts: Vec<(Part, StartGate)> = match left {
             RemainingScan::Parts(parts) => parts.into_iter().map(|part| (part, StartGate::Now)).collect(),
             RemainingScan::Everything => {
-                let parts = plan::fresh(*uuid, method(ctx, node, found, size).await?);
+                let parts = plan::fresh(*uuid, method::choose(ctx, node, found, size).await?);
                 let turns = StartGate::fresh(parts.len());
                 parts.into_iter().zip(turns).collect()
             }
@@ -138,8 +144,10 @@ async fn plan(
             tokens: !found.is_clustered() || numbers(&ctx.server_version) >= (6, 0),
             views: views.clone(),
             turn,
+            document_bytes: size.average_bytes(),
+            as_leaves: ctx.sends_leaves && !found.is_capped(),
         };
-        sized.push((size, parts.into_iter().map(job).collect()));
+        sized.push((size.bytes, parts.into_iter().map(job).collect()));
     }
     sized.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
     Ok((sized.into_iter().flat_map(|(_, jobs)| jobs).collect(), dropped))
@@ -155,54 +163,12 @@ fn count_stored(ctx: &StreamContext, stored: &[PartProgress]) {
     }
 }
 
-/// Bytes of BSON according to the collection's statistics, which are also added to the estimates; 0 if there are none.
-async fn size(ctx: &StreamContext, node: &Member, found: &FoundCollection) -> u64 {
-    let command = doc! { "collStats": &found.namespace.coll };
-    // The collection may have been renamed just now. For an estimate, 0 is good enough.
-    let stats = node.command(&found.namespace.db, command).await.unwrap_or_default();
-    let number = |name: &str| match stats.get(name) {
-        Some(bson::Bson::Int32(number)) => (*number).max(0) as u64,
-        Some(bson::Bson::Int64(number)) => (*number).max(0) as u64,
-        Some(bson::Bson::Double(number)) => *number as u64,
-        _ => 0,
-    };
+/// Adds to the size that the scan is expected to have.
+fn estimate(ctx: &StreamContext, size: DocumentCount) {
     ctx.status.scan(|scan| {
-        scan.documents_estimated += number("count");
-        scan.bytes_estimated += number("size");
+        scan.documents_estimated += size.documents;
+        scan.bytes_estimated += size.bytes;
     });
-    number("size")
-}
-
-async fn method(ctx: &StreamContext, node: &Member, found: &FoundCollection, size: u64) -> Result<Method, StreamError> {
-    let settings = &ctx.settings;
-    let parts = plan::parts_wanted(size, settings.split_over_bytes, settings.split_max_parts);
-    if parts == 1 || !found.may_split() {
-        return Ok(Method::Natural);
-    }
-    let bounds = plan::boundaries(&sample(node, found, parts * SAMPLE_PER_PART).await?, parts);
-    Ok(if bounds.is_empty() {
-        Method::Natural
-    } else {
-        Method::Ranges(bounds)
-    })
-}
-
-/// Random `{_id: …}` documents in index order; none if the collection was renamed or dropped in the meantime.
-async fn sample(node: &Member, found: &FoundCollection, size: u32) -> Result<Vec<RawDocumentBuf>, SourceError> {
-    let command = rawdoc! {
-        "aggregate": found.namespace.coll.as_str(),
-        "pipeline": [{ "$sample": { "size": i64::from(size) } }, { "$project": { "_id": 1 } }, { "$sort": { "_id": 1 } }],
-        "cursor": { "batchSize": 10_000 },
-        "readConcern": { "level": "majority" },
-    };
-    let mut ids = Vec::new();
-    let mut batches = node.batches(&found.namespace.db, command, None).await?;
-    while let Some(batch) = batches.next().await? {
-        for id in batch.documents()? {
-            ids.push(id?.to_owned());
-        }
-    }
-    Ok(ids)
 }
 
 #[cfg(test)]

@@ -11,6 +11,9 @@ use crate::context::StreamContext;
 use crate::source::{Member, SourceError};
 use crate::throttle::ServerLoad;
 
+/// Servers close cursors that are not used for ten minutes, and a new one may have to begin at the start.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
 /// Holds the server. A new server must first reach everything that the source had committed when it was chosen. So no
 /// part ever reads data older than the start of the sync, or older than another part has read.
 pub struct ScanNode {
@@ -71,8 +74,15 @@ impl ScanNode {
         self.load.lock()
     }
 
-    /// How long the reader of these bytes pauses before it reads on, because the server took so long to send them.
-    pub fn pause(&self, took: Duration, bytes: u64) -> Duration {
+    /// Lets the reader of these bytes pause, for the operator's limit or because the server took so long to send them.
+    pub async fn pause(&self, took: Duration, bytes: u64) {
+        let pause = self.ctx.rate.pause(bytes).max(self.pause_for_load(took, bytes));
+        if !pause.is_zero() {
+            tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
+        }
+    }
+
+    fn pause_for_load(&self, took: Duration, bytes: u64) -> Duration {
         let mut load = self.load();
         let pause = load.measured.pause(took, bytes);
         if !pause.is_zero() && !load.is_logged {

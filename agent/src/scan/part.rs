@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use bson::RawDocumentBuf;
+use bson::{Document, RawDocumentBuf};
 use bytes::Bytes;
 use futures::future::AbortHandle;
+use headwater_block::slice::LeafSlice;
 use headwater_model::CollectionUuid;
-use headwater_protocol::frame::{self, FrameKind};
+use headwater_oplog::raw::BsonFault;
+use headwater_protocol::agent::StreamFault;
+use headwater_protocol::frame::{self, FrameError, FrameKind};
 use headwater_protocol::slices::SyncSliceHeader;
 use tokio::sync::{mpsc, watch};
 
 use super::node::ScanNode;
-use super::plan::Part;
+use super::pack::{Packed, Packer};
+use super::plan::{Method, Part};
 use super::read::{self, ScannedRun};
 use crate::context::{StreamContext, StreamError};
-
-/// The length of both queues: pieces between reading and sealing, frames between sealing and sending. Each item takes
-/// up to a slice of memory.
-const AHEAD: usize = 1;
 
 /// One part to scan.
 #[derive(Debug)]
@@ -34,6 +34,18 @@ pub struct Job {
     pub views: Option<Vec<RawDocumentBuf>>,
     /// When the part may start.
     pub turn: StartGate,
+    /// The average size of its documents; 0 if it is not known.
+    pub document_bytes: u64,
+    /// Whether it is sent as leaves, and not as plain documents.
+    pub as_leaves: bool,
+}
+
+impl Job {
+    /// Into how many pieces the reader divides the documents of a slice. A piece that is sorted should fit into the cache of a
+    /// processor.
+    pub fn pieces_per_slice(&self) -> usize {
+        if self.as_leaves { 10 } else { 1 }
+    }
 }
 
 /// The first slice of part 0 fixes the plan of a collection. The other parts wait until it is stored.
@@ -106,55 +118,112 @@ pub async fn run(
 async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
     job.turn.wait().await;
     let turn = std::mem::replace(&mut job.turn, StartGate::Now);
-    let (pieces_in, pieces) = mpsc::channel(AHEAD);
-    let (sealed_in, sealed) = mpsc::channel(AHEAD);
-    let part = job.part.clone();
+    // Each queue takes about a slice of memory.
+    let (pieces_in, pieces) = mpsc::channel(job.pieces_per_slice());
+    let (sealed_in, sealed) = mpsc::channel(1);
+    let sealer = Sealer::new(ctx, &job);
     let (outcome, (), ()) = tokio::try_join!(
         read::run(ctx, nodes, job, pieces_in),
-        seal(ctx, part, pieces, sealed_in),
+        seal(ctx, sealer, pieces, sealed_in),
         ship(ctx, sealed, turn),
     )?;
     Ok(outcome)
 }
 
+/// Makes the numbered slices of a part from its pieces.
+struct Sealer {
+    name: String,
+    /// The header of the next slice, without what depends on its content.
+    next: SyncSliceHeader,
+    packer: Option<Packer>,
+}
+
+impl Sealer {
+    fn new(ctx: &StreamContext, job: &Job) -> Sealer {
+        let (part, settings) = (&job.part, &ctx.settings);
+        let window = if part.method == Method::Natural {
+            settings.window_bytes()
+        } else {
+            0
+        };
+        let packer = || Packer::new(part.resume(&part.place, part.counted), settings.slice_bytes, window);
+        Sealer {
+            name: job.name.clone(),
+            next: SyncSliceHeader {
+                replica_set: ctx.set.clone(),
+                incarnation: ctx.incarnation,
+                collection: part.collection,
+                part: part.part,
+                plan: part.method.name(),
+                number: part.number,
+                count: 0,
+                resume: Document::new(),
+                last: false,
+            },
+            packer: job.as_leaves.then(packer),
+        }
+    }
+
+    fn header(&mut self, count: u32, resume: Document, last: bool) -> SyncSliceHeader {
+        let header = SyncSliceHeader {
+            count,
+            resume,
+            last,
+            ..self.next.clone()
+        };
+        self.next.number += 1;
+        header
+    }
+
+    fn add(&mut self, piece: ScannedRun) -> Result<Vec<Sealed>, StreamError> {
+        let Some(packer) = &mut self.packer else {
+            let header = self.header(piece.slice.count, piece.resume, piece.last);
+            return Ok(vec![Sealed {
+                frame: frame::seal(FrameKind::SyncSlice, &header, &piece.slice.payload).map_err(unsealable)?,
+                documents: header.count.into(),
+                bytes: piece.slice.payload.len() as u64,
+            }]);
+        };
+        let slices = packer.add(piece).map_err(|fault| unusable(&self.name, fault))?;
+        let seal = |Packed { finished, resume, last }| {
+            let header = self.header(finished.documents, resume, last);
+            let leaves = vec![(header.collection, finished.leaves)];
+            Ok(Sealed {
+                frame: LeafSlice { header, leaves }.seal().map_err(unsealable)?,
+                documents: finished.documents.into(),
+                bytes: finished.bytes as u64,
+            })
+        };
+        slices.into_iter().map(seal).collect()
+    }
+}
+
+/// The error for a slice that exceeds a limit of frames.
+pub fn unsealable(error: FrameError) -> StreamError {
+    StreamError::Reopen(format!("a sync slice cannot be sealed: {error}"))
+}
+
+/// The fault for a document that has no key.
+pub fn unusable(collection: &str, fault: BsonFault) -> StreamError {
+    StreamError::Fault(StreamFault::Refused {
+        detail: format!("a document of collection {collection} cannot be backed up: {fault}"),
+        cure: "run the command validate on this collection, and repair or delete the document".to_owned(),
+    })
+}
+
 async fn seal(
     ctx: &StreamContext,
-    part: Part,
+    mut sealer: Sealer,
     mut pieces: mpsc::Receiver<ScannedRun>,
     sealed: mpsc::Sender<Sealed>,
 ) -> Result<(), StreamError> {
-    let plan = part.method.name();
-    let mut number = part.number;
     while let Some(piece) = pieces.recv().await {
-        let header = SyncSliceHeader {
-            replica_set: ctx.set.clone(),
-            incarnation: ctx.incarnation,
-            collection: part.collection,
-            part: part.part,
-            plan: plan.clone(),
-            number,
-            count: piece.slice.count,
-            resume: piece.resume,
-            last: piece.last,
-        };
-        number += 1;
-        let (documents, bytes) = (u64::from(piece.slice.count), piece.slice.payload.len() as u64);
-        let payload = piece.slice.payload;
-        let frame = ctx
-            .host
-            .blocking(move || frame::seal(FrameKind::SyncSlice, &header, &payload))
-            .await;
-        let frame = frame.map_err(|e| StreamError::Reopen(format!("a sync slice cannot be sealed: {e}")))?;
-        if sealed
-            .send(Sealed {
-                frame,
-                documents,
-                bytes,
-            })
-            .await
-            .is_err()
-        {
-            break;
+        let slices;
+        (slices, sealer) = ctx.host.blocking(move || (sealer.add(piece), sealer)).await;
+        for slice in slices? {
+            if sealed.send(slice).await.is_err() {
+                return Ok(());
+            }
         }
     }
     Ok(())

@@ -91,6 +91,13 @@ pub struct DocumentCount {
     pub bytes: u64,
 }
 
+impl DocumentCount {
+    /// The average size of a document.
+    pub fn average_bytes(self) -> u64 {
+        self.bytes / self.documents.max(1)
+    }
+}
+
 /// What is still to scan of a collection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RemainingScan {

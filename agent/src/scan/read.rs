@@ -29,12 +29,13 @@ pub struct ScannedRun {
     pub last: bool,
 }
 
-/// The first batch may be as large as the later ones, so most collections need only one round trip.
-const FIRST_BATCH: i32 = 100_000;
+/// The size of a batch. Server and driver copy each several times, which at their default of 16 MiB takes fresh memory and
+/// misses the processor's cache. This size still gives 400 MB/s at a round trip of 10 ms.
+const BATCH_BYTES: u64 = 4 << 20;
+/// The fewest documents to ask for, since the statistics of a collection can be wrong after a crash.
+const BATCH_MIN_DOCUMENTS: u64 = 16;
 /// After this many failures in a row without a new document, the stream is opened again.
 const FAILURES: u32 = 8;
-/// Servers close cursors that are not used for ten minutes, and a new one may have to begin at the start.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// A longer `_id` is not used as a position, because the size of a slice's header is limited.
 const PLACE_MAX_BYTES: usize = 64 << 10;
 /// The first series with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
@@ -47,7 +48,8 @@ pub async fn run(
     job: Job,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
-    let mut reader = Reader::new(job, ctx.settings.slice_bytes, out);
+    let piece_bytes = ctx.settings.slice_bytes.div_ceil(job.pieces_per_slice());
+    let mut reader = Reader::new(job, piece_bytes, out);
     reader.has_start_at = numbers(&ctx.server_version) >= START_AT_SINCE;
     if let Some(views) = reader.job.views.take() {
         for view in &views {
@@ -162,12 +164,13 @@ struct Reader {
     counted: DocumentCount,
     shipped: DocumentCount,
     slicer: Slicer,
+    piece_bytes: usize,
     out: mpsc::Sender<ScannedRun>,
 }
 
 impl Reader {
-    fn new(job: Job, slice_bytes: usize, out: mpsc::Sender<ScannedRun>) -> Self {
-        let slicer = Slicer::new(slice_bytes, limits::SYNC_SLICE_MAX_BYTES);
+    fn new(job: Job, piece_bytes: usize, out: mpsc::Sender<ScannedRun>) -> Self {
+        let slicer = Slicer::new(piece_bytes, limits::SYNC_SLICE_MAX_BYTES);
         let (place, counted) = (job.part.place.clone(), job.part.counted);
         Reader {
             place,
@@ -175,6 +178,7 @@ impl Reader {
             counted,
             shipped: counted,
             slicer,
+            piece_bytes,
             out,
             job,
         }
@@ -206,10 +210,7 @@ impl Reader {
             let (took, bytes) = (asked.elapsed(), batch.bytes());
             self.take_batch(&batch, process.as_deref()).await?;
             drop(batch);
-            let pause = ctx.rate.pause(bytes).max(nodes.pause(took, bytes)).min(LONGEST_PAUSE);
-            if !pause.is_zero() {
-                tokio::time::sleep(pause).await;
-            }
+            nodes.pause(took, bytes).await;
         }
     }
 
@@ -225,7 +226,7 @@ impl Reader {
         let mut command = rawdoc! {
             "find": uuid(self.job.part.collection),
             "readConcern": { "level": "majority" },
-            "batchSize": FIRST_BATCH,
+            "batchSize": (BATCH_BYTES / self.job.document_bytes.max(1)).max(BATCH_MIN_DOCUMENTS) as i32,
         };
         match (&self.job.part.method, &self.place) {
             (Method::Ranges(_), place) => {
@@ -330,9 +331,18 @@ impl Reader {
         self.shipped.documents += u64::from(slice.count);
         self.shipped.bytes += slice.payload.len() as u64;
         let resume = self.job.part.resume(&self.place, self.shipped);
-        if self.out.send(ScannedRun { slice, resume, last }).await.is_err() {
+        // A piece with a huge document waits for as much space as several usual ones would take.
+        let space = (slice.payload.len() / self.piece_bytes).clamp(1, self.out.max_capacity());
+        match self
+            .out
+            .reserve_many(space)
+            .await
+            .ok()
+            .and_then(|mut space| space.next())
+        {
+            Some(place) => place.send(ScannedRun { slice, resume, last }),
             // The steps after this one failed, and their error is about to end it.
-            std::future::pending::<()>().await;
+            None => std::future::pending().await,
         }
     }
 }

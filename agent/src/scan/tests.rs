@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bson::Document;
+use bson::{Document, RawDocumentBuf, doc};
 use bytes::Bytes;
 use headwater_host::Host;
 use headwater_model::{Incarnation, Optime, Ts};
@@ -14,7 +14,7 @@ use crate::AgentSettings;
 use crate::context::Status;
 use crate::service_client::{Call, HttpTransport, Service};
 use crate::source::connect::Reply;
-use crate::source::{Connect, Replies, Servers, Source, Target, uuid};
+use crate::source::{Connect, Replies, Servers, Source, SourceError, Target, uuid};
 use crate::throttle::SharedRate;
 
 const C: CollectionUuid = CollectionUuid([7; 16]);
@@ -158,6 +158,7 @@ impl Model {
             set: "shop/rs0".parse().unwrap(),
             incarnation: Incarnation(1),
             server_version: "6.0.5".to_owned(),
+            sends_leaves: true,
             status: Status::default(),
             rate: Arc::new(SharedRate::new(None)),
             settings: Arc::new(settings),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bson::{RawArray, RawBsonRef, RawDocument, RawDocumentBuf};
+use bson::{RawArray, RawDocument, RawDocumentBuf};
+use headwater_oplog::raw;
 
 use super::connect::{Replies, Reply};
 use super::error::SourceError;
@@ -49,14 +50,11 @@ impl Batch {
 
     /// The documents, in order.
     pub fn documents(&self) -> Result<impl Iterator<Item = Result<&RawDocument, SourceError>>, SourceError> {
-        let items = self.slices()?;
-        Ok(items.into_iter().map(|item| match item {
-            Ok(RawBsonRef::Document(document)) => Ok(document),
-            Ok(other) => Err(SourceError::answer(format!(
-                "a batch holds a {:?}",
-                other.element_type()
-            ))),
-            Err(e) => Err(SourceError::answer(e)),
+        Ok(raw::elements(self.slices()?.as_bytes()).map(|item| {
+            let document = item.map_err(SourceError::answer)?.document();
+            let document =
+                document.ok_or_else(|| SourceError::answer("a batch holds something other than documents"))?;
+            RawDocument::from_bytes(document).map_err(SourceError::answer)
         }))
     }
 

@@ -38,6 +38,7 @@ pub trait Servers: Send + Sync {
     async fn command(&self, to: &Target, db: &str, command: Document) -> Result<Document, SourceError>;
 
     /// Runs a command that returns a cursor; `wait` is how long the server may hold back an empty batch of an awaitData cursor.
+    /// A `batchSize` of the command holds for all batches.
     async fn cursor(
         &self,
         to: &Target,

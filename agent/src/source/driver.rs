@@ -172,6 +172,7 @@ impl Servers for Deployment {
         let options = RunCursorCommandOptions::builder()
             .selection_criteria(criteria(to, &self.reading))
             .max_time(wait)
+            .batch_size(command.get_i32("batchSize").ok().map(i32::unsigned_abs))
             .build();
         let db = self.client.database(db);
         let running = db.run_raw_cursor_command(command).with_options(options).batch();

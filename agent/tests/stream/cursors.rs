@@ -18,7 +18,9 @@ use crate::receiver::{Arrived, Receiver};
 const DOCUMENTS: i32 = 3000;
 const BYTES: usize = 32 << 10;
 /// One more than a batch of a cursor holds.
-const BATCH: usize = (16 << 20) / BYTES + 1;
+const BATCH: usize = (4 << 20) / BYTES + 1;
+/// By how many documents the position of a slice may lag: a piece of the reader, and a leaf.
+const LAG: usize = 16;
 
 struct Scene {
     host: Host,
@@ -47,7 +49,7 @@ impl Scene {
         let receiver = Receiver::start(&host).await;
         receiver.kept().slices_at_most = Some(slices);
         protect(&receiver, &set.uri());
-        let agent = Agent::start(&host, &receiver);
+        let agent = Agent::start_with(&host, &receiver, |settings| settings.slice_bytes = 2 << 20);
         let uuid = until_begun(&receiver).await;
         until("the service refuses more slices", || async {
             let kept = receiver.kept();
@@ -149,7 +151,7 @@ fn in_one_part() -> Document {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_scan_continues_where_the_last_stored_slices_say() {
     // In natural order, a position exists only after a whole batch. In a range, every document is one, and is read again.
-    for (options, slices, parts, most_twice) in [(in_one_part(), 3, 1, BATCH), (doc! {}, 1, 4, 4)] {
+    for (options, slices, parts, most_twice) in [(in_one_part(), 3, 1, BATCH + LAG), (doc! {}, 1, 4, 4 * LAG)] {
         let (scene, agent) = Scene::held(options, slices).await;
         agent.kill();
         let before = scene.arrived();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use headwater_block::slice::{self, LeafSlice};
 use headwater_host::Host;
 use headwater_model::{CollectionUuid, Incarnation};
 use headwater_protocol::agent::*;
@@ -243,7 +244,7 @@ impl Kept {
             incarnation: self.incarnation,
             sync,
             tail: self.tip.clone(),
-            level: 1,
+            level: 2,
         })
     }
 
@@ -270,14 +271,25 @@ impl Kept {
     }
 
     fn slice(&mut self, body: Bytes) -> Answer {
-        let frame = Frame::open(FrameKind::SyncSlice, body).unwrap();
+        let (frame, items) = if FrameKind::SyncLeaves.begins(&body) {
+            let slice = LeafSlice::open(body).unwrap();
+            let items = slice.leaves[0]
+                .1
+                .iter()
+                .flat_map(|leaf| slice::documents(leaf).unwrap());
+            let verified = slice.verify(|raw| headwater_model::BlockId(blake3::hash(raw).into()));
+            (verified.map_err(Refusal::invalid)?.list, items.map(Vec::from).collect())
+        } else {
+            let frame = Frame::open(FrameKind::SyncSlice, body).unwrap();
+            let items = divided(&frame, frame.header::<SyncSliceHeader>().unwrap().count)?;
+            (frame, items)
+        };
         let header: SyncSliceHeader = frame.header().unwrap();
         self.current(header.incarnation)?;
         if self.slices_at_most.is_some_and(|most| header.number >= most) {
             self.slices_refused += 1;
             return Err(Refusal::new(RefusalKind::Unavailable, "not yet"));
         }
-        let items = divided(&frame, header.count)?;
         if header.count == 0 && !header.last {
             return Err(Refusal::new(
                 RefusalKind::Invalid,

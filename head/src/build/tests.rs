@@ -1,6 +1,11 @@
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bson::{Document, doc};
+use headwater_block::leaves::LeafWriter;
+use headwater_block::slice::LeafSlice;
+use headwater_block::{list, stored};
+use headwater_protocol::slices::SyncSliceHeader;
+use headwater_store::block_id::BlockNaming;
 use headwater_store::memory_blocks::MemoryBlocks;
 use proptest::prelude::*;
 
@@ -9,26 +14,15 @@ use crate::head::{Begin, Head};
 use crate::test_support::{at, block_on, key_of, raw, uuid};
 
 /// Slices in memory.
-struct Slices(VecDeque<SlicePayload>);
-
-#[async_trait]
-impl SliceSource for Slices {
-    async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-        Ok(self.0.pop_front())
-    }
-}
-
-fn slices(documents: &[Document], per_slice: usize) -> Slices {
+fn slices(documents: &[Document], per_slice: usize) -> Vec<SlicePayload> {
     let payload = |chunk: &[Document]| chunk.iter().map(raw).collect::<Vec<_>>().concat().into();
     let chunks = (0..).zip(documents.chunks(per_slice.max(1)));
-    Slices(
-        chunks
-            .map(|(number, chunk)| SlicePayload {
-                number,
-                payload: payload(chunk),
-            })
-            .collect(),
-    )
+    chunks
+        .map(|(number, chunk)| SlicePayload {
+            number,
+            payload: payload(chunk),
+        })
+        .collect()
 }
 
 fn meta(options: Document) -> CollectionMeta {
@@ -46,12 +40,11 @@ fn memory() -> Arc<MemoryBlocks> {
 }
 
 /// Builds a collection of these slices, with `per_run` of them in each run.
-async fn built(blocks: &Arc<MemoryBlocks>, meta: &CollectionMeta, slices: Slices, per_run: usize) -> Built {
+async fn built(blocks: &Arc<MemoryBlocks>, meta: &CollectionMeta, slices: Vec<SlicePayload>, per_run: usize) -> Built {
     let builder = Builder::new(blocks.clone());
     let mut runs = Vec::new();
-    let slices: Vec<_> = slices.0.into();
     for some in slices.chunks(per_run) {
-        runs.push(builder.run(meta, &mut Slices(some.to_vec().into())).await.unwrap());
+        runs.push(builder.run(meta, some).await.unwrap());
     }
     builder.merge(runs).await.unwrap()
 }
@@ -167,8 +160,8 @@ fn a_built_collection_is_read_through_the_head() {
 #[test]
 fn a_payload_that_is_no_documents_or_a_document_without_id_is_refused() {
     let refused = |payload: Bytes| {
-        let mut slices = Slices([SlicePayload { number: 0, payload }].into());
-        let result = block_on(Builder::new(memory()).run(&meta(doc! {}), &mut slices));
+        let slices = [SlicePayload { number: 0, payload }];
+        let result = block_on(Builder::new(memory()).run(&meta(doc! {}), &slices));
         assert!(
             matches!(result, Err(HeadError::Document { collection, .. }) if collection == uuid(7)),
             "{result:?}"
@@ -176,4 +169,82 @@ fn a_payload_that_is_no_documents_or_a_document_without_id_is_refused() {
     };
     refused(Bytes::from_static(b"\x05\0\0"));
     refused(raw(&doc! { "a": 1 }));
+}
+
+/// Stores the leaves that an agent makes of these documents if it sorts `per_piece` at a time.
+async fn leaves(blocks: &MemoryBlocks, documents: &[Document], per_piece: usize) -> Vec<ListedLeaf> {
+    let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+    for piece in slices(documents, per_piece) {
+        window.push(piece.payload).unwrap();
+        writer.add(&window.take_oldest());
+    }
+    let finished = writer.finish();
+    let header = SyncSliceHeader {
+        replica_set: "shop/rs0".parse().unwrap(),
+        incarnation: headwater_model::Incarnation(1),
+        collection: uuid(7),
+        part: 0,
+        plan: String::new(),
+        number: 0,
+        count: finished.documents,
+        resume: doc! {},
+        last: true,
+    };
+    let slice = LeafSlice {
+        header,
+        leaves: vec![(uuid(7), finished.leaves)],
+    };
+    let verified = slice.verify(|raw| BlockNaming::default().id(raw)).unwrap();
+    for (_, block) in verified.blocks {
+        blocks.put(stored::unpack(&block).unwrap()).await.unwrap();
+    }
+    list::decode(&verified.list.payload().unwrap()).unwrap().remove(0).1
+}
+
+async fn adopted(blocks: &Arc<MemoryBlocks>, leaves: &[ListedLeaf], per_group: usize) -> Option<Root> {
+    let (builder, mut runs) = (Builder::new(blocks.clone()), Vec::new());
+    for group in leaves.chunks(per_group) {
+        runs.extend(builder.adopt(&meta(doc! {}), group).await.unwrap());
+    }
+    builder.merge(runs).await.unwrap().layer.map(|layer| layer.root)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+
+    #[test]
+    fn the_leaves_of_an_agent_give_the_layer_that_its_documents_give(
+        scan in proptest::collection::vec(
+            (prop_oneof![300 => Just(0), 1 => -900..900], prop_oneof![200 => 0usize..900, 1 => 200_000usize..400_000]),
+            0..2000,
+        ),
+        per_piece in 1usize..500,
+        per_group in 1usize..40,
+    ) {
+        // The ids differ only after the 16 bytes that are compared first.
+        let document = |(n, (off, bytes)): (i32, (i32, usize))| doc! { "_id": format!("{:016}", n + off), "f": "x".repeat(bytes) };
+        let documents: Vec<_> = (1000..).zip(scan).map(document).collect();
+        block_on(async {
+            let blocks = memory();
+            let leaves = leaves(&blocks, &documents, per_piece).await;
+            prop_assert_eq!(adopted(&blocks, &leaves, per_group).await, at_once(&documents, false, 1).await);
+            Ok(())
+        })?;
+    }
+}
+
+#[test]
+fn leaves_in_order_get_only_parents_and_lost_or_capped_ones_are_refused() {
+    let documents: Vec<_> = (0..20_000).map(|n| document(n, n as usize)).collect();
+    block_on(async {
+        let blocks = memory();
+        let leaves = leaves(&blocks, &documents, 500).await;
+        let before = blocks.traffic().new_bytes;
+        assert_eq!(adopted(&blocks, &leaves, 10).await.unwrap().records, 20_000);
+        assert!(blocks.traffic().new_bytes - before < limits::LEAF_MIN_BYTES as u64);
+        for (blocks, options, why) in [(memory(), doc! {}, "lost"), (blocks, doc! { "capped": true }, "capped")] {
+            let fault = Builder::new(blocks).adopt(&meta(options), &leaves).await.unwrap_err();
+            assert!(fault.to_string().contains(why), "{fault}");
+        }
+    });
 }

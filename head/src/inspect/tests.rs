@@ -4,18 +4,9 @@ use headwater_protocol::agent::CollectionMeta;
 use headwater_store::memory_blocks::MemoryBlocks;
 
 use super::*;
-use crate::build::{Builder, SlicePayload, SliceSource};
+use crate::build::{Builder, SlicePayload};
 use crate::head::{Begin, Head};
 use crate::test_support::{at, block_on, raw, uuid};
-
-struct One(Option<SlicePayload>);
-
-#[async_trait::async_trait]
-impl SliceSource for One {
-    async fn next(&mut self) -> Result<Option<SlicePayload>, StoreError> {
-        Ok(self.0.take())
-    }
-}
 
 async fn image(memory: &Arc<MemoryBlocks>, from: i32) -> Image {
     let blocks: Arc<dyn Blocks> = memory.clone();
@@ -27,12 +18,12 @@ async fn image(memory: &Arc<MemoryBlocks>, from: i32) -> Image {
         indexes: Vec::new(),
     };
     let documents = (from..30_000).flat_map(|n| raw(&doc! { "_id": n, "text": "x".repeat(200) }).to_vec());
-    let mut slices = One(Some(SlicePayload {
+    let slices = [SlicePayload {
         number: 0,
         payload: documents.collect::<Vec<u8>>().into(),
-    }));
+    }];
     let builder = Builder::new(blocks.clone());
-    let run = builder.run(&meta, &mut slices).await.unwrap();
+    let run = builder.run(&meta, &slices).await.unwrap();
     let built = builder.merge(vec![run]).await.unwrap();
     let begin = Begin {
         tail_after: at(1),

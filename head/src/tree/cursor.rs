@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
 use headwater_model::limits;
 use headwater_store::blocks::Blocks;
 
 use super::Root;
-use super::node::{Entry, Interior, Leaf, Node, NodeFault};
 use crate::error::HeadError;
 
 /// A position before a record or before an unopened subtree. It moves forward only.

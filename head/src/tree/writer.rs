@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_block::boundary;
+use headwater_block::node::{Entry, NodeBuffer, record_len};
 use headwater_model::limits;
 use headwater_store::blocks::Blocks;
 
-use super::node::{Entry, NodeBuffer, record_len};
-use super::{Root, boundary};
+use super::Root;
 use crate::error::HeadError;
 
 /// Takes records, or whole subtrees of another tree, in ascending order of their keys, and returns the root.
@@ -53,7 +54,7 @@ impl TreeWriter {
 
     /// Adds a record; its key must be greater than all before.
     pub async fn add(&mut self, key: Bytes, value: &[u8]) -> Result<(), HeadError> {
-        let len = record_len(&key, value);
+        let len = record_len(key.len(), value.len());
         if len > limits::BLOCK_MAX_BYTES {
             return Err(HeadError::TooLarge(len));
         }
@@ -65,7 +66,7 @@ impl TreeWriter {
         leaf.node.record(&key, value);
         leaf.records += 1;
         leaf.bytes += value.len() as u64;
-        let ends = boundary::is_always_boundary(len) || boundary::leaf_ends(leaf.node.size(), &key, len);
+        let ends = boundary::leaf_ends(leaf.node.size(), &key, len);
         leaf.last = key;
         if ends { self.finish_node(0, true).await } else { Ok(()) }
     }
@@ -76,11 +77,17 @@ impl TreeWriter {
         if !self.could_reuse(level, entry) {
             return Ok(false);
         }
+        self.append(level, entry.clone()).await?;
+        Ok(true)
+    }
+
+    /// Takes over a subtree, sealed or not. The caller knows that a tree has boundaries at both its ends.
+    pub(crate) async fn append(&mut self, level: u8, entry: Entry) -> Result<(), HeadError> {
         self.ascend(&entry.last)?;
-        if self.push_child(level as usize, entry.clone()) {
+        if self.push_child(level as usize, entry) {
             self.finish_node(level as usize + 1, true).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Whether [`TreeWriter::reuse`] would take this subtree now.
@@ -105,8 +112,8 @@ impl TreeWriter {
             level += 1;
         }
         // The topmost level has exactly one child: the root. Its id is only in the encoded node, so decode that.
-        let top = &mut self.levels[level];
-        let (records, bytes, last) = (top.records, top.bytes, top.last.clone());
+        let top = self.levels.swap_remove(level);
+        let (records, bytes, last) = (top.records, top.bytes, top.last);
         let only = match super::Node::decode(top.node.finish(), level as u8) {
             Ok(super::Node::Interior(node)) => node.children.into_iter().next(),
             _ => None,
@@ -134,7 +141,7 @@ impl TreeWriter {
     async fn finish_node(&mut self, mut level: usize, ended_itself: bool) -> Result<(), HeadError> {
         let mut sealed = ended_itself;
         loop {
-            let mut done = std::mem::replace(&mut self.levels[level], Unfinished::new(level));
+            let done = std::mem::replace(&mut self.levels[level], Unfinished::new(level));
             sealed &= done.last_sealed;
             let id = self.blocks.put(done.node.finish()).await?;
             let entry = Entry {

@@ -18,7 +18,8 @@ use super::{CappedOrder, Change, ChangeBody, Record};
 use crate::diff::NameOrder;
 use crate::raw::{self, BsonFault};
 
-const DOCUMENT: u8 = 1;
+/// The tag before a document of a collection that is not capped.
+pub const DOCUMENT: u8 = 1;
 const DOCUMENT_KEEP: u8 = 2;
 const DOCUMENT_FRESH: u8 = 3;
 const DELETED: u8 = 4;

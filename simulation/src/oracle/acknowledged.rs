@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use headwater_block::slice::LeafSlice;
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_protocol::agent::OplogAck;
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{OplogSliceHeader, SyncSliceHeader};
+use headwater_store::block_id::BlockNaming;
 
 use super::chain::Stored;
 use crate::store::Store;
@@ -65,7 +67,14 @@ impl Acknowledged {
 
     /// Judges the acknowledgement of a sync slice before it is sent.
     pub fn sync(&mut self, store: &Store, bytes: &Bytes) -> Result<(), Lost> {
-        if store.holds(bytes) || has_served(store, bytes) {
+        let verified =
+            LeafSlice::open(bytes.clone()).and_then(|slice| slice.verify(|raw| BlockNaming::default().id(raw)));
+        let (frame, blocks) = match verified {
+            Ok(verified) => (Some(verified.list), verified.blocks),
+            Err(_) => (Frame::open(FrameKind::SyncSlice, bytes.clone()).ok(), Vec::new()),
+        };
+        let is_durable = |frame: &Frame| store.holds(frame.bytes()) && blocks.iter().all(|(id, _)| store.has_block(id));
+        if frame.is_some_and(|frame| is_durable(&frame) || has_served(store, &frame)) {
             return Ok(());
         }
         Err(Lost::NotDurable {
@@ -106,10 +115,8 @@ impl Acknowledged {
 
 /// Whether the initial sync that a slice belongs to is complete, so that its slices are being removed. That happens if the
 /// daemon that stored the slice was paused before it answered, and another one finished the sync.
-fn has_served(store: &Store, bytes: &Bytes) -> bool {
-    let frame = Frame::open(FrameKind::SyncSlice, bytes.clone()).ok();
-    let header = frame.and_then(|frame| frame.header::<SyncSliceHeader>().ok());
-    header.is_some_and(|header| {
+fn has_served(store: &Store, frame: &Frame) -> bool {
+    frame.header::<SyncSliceHeader>().is_ok_and(|header| {
         let mark = format!("rs/{}/sync/{:016x}/removed", header.replica_set, header.incarnation.0);
         store.bare().contents().contains_key(&mark)
     })

@@ -5,7 +5,7 @@
 //! | bytes | content |
 //! |---|---|
 //! | 8 | opening: `HWPACK` and the format version as u16, 1 |
-//! | … | the blocks, each: raw length (u32), then its bytes, compressed with zstd if that is shorter |
+//! | … | the blocks, each: raw length (u32), then its bytes, compressed if that is shorter ([`stored`]) |
 //! | 44 × n | index in block order: id (32), offset, stored length with 4 bytes of raw length, raw length (u32 each) |
 //! | 4 | n, the number of blocks (u32) |
 //! | 8 | closing: `HWKCAP` and the format version as u16 |
@@ -17,8 +17,8 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use headwater_model::{BlockId, limits};
-use headwater_protocol::zstandard;
+use headwater_block::stored;
+use headwater_model::BlockId;
 
 use crate::block_id::BlockNaming;
 
@@ -66,38 +66,11 @@ impl Entry {
     }
 }
 
-/// Compresses one block. The caller checks that it has at most [`limits::BLOCK_MAX_BYTES`].
-pub fn pack_block(raw: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(4 + raw.len());
-    out.put_u32_le(raw.len() as u32);
-    if !zstandard::append(&mut out, raw) {
-        out.put_slice(raw);
-    }
-    out.shrink_to_fit();
-    out.into()
-}
-
 /// Decompresses one block and verifies it against its id.
 pub fn unpack_block(naming: &BlockNaming, id: BlockId, stored: &Bytes) -> Result<Bytes, PackFault> {
-    let fault = || PackFault::Block(id);
-    let len = stored
-        .first_chunk::<4>()
-        .map(|b| u32::from_le_bytes(*b) as usize)
-        .ok_or_else(fault)?;
-    let body = stored.slice(4..);
-    if len > limits::BLOCK_MAX_BYTES {
-        return Err(fault());
-    }
-    let raw = if body.len() < len {
-        zstandard::decompress(&body, len).map_err(|_| fault())?.into()
-    } else {
-        body
-    };
-    if raw.len() == len && naming.fits(&id, &raw) {
-        Ok(raw)
-    } else {
-        Err(fault())
-    }
+    stored::unpack(stored)
+        .filter(|raw| naming.fits(&id, raw))
+        .ok_or(PackFault::Block(id))
 }
 
 /// Joins packed blocks into a pack, and returns where each one is. The caller keeps packs below 4 GiB, because offsets
@@ -250,7 +223,7 @@ mod tests {
 
     fn sample() -> Bytes {
         let blocks: Vec<_> = [&b"block one"[..], &[7; 300], b""]
-            .map(|raw| (id(raw), pack_block(raw)))
+            .map(|raw| (id(raw), stored::pack(raw)))
             .into();
         write(blocks.iter().map(|(id, stored)| (*id, stored))).0
     }
@@ -258,7 +231,7 @@ mod tests {
     #[test]
     fn a_pack_has_these_bytes() {
         // Two blocks that do not compress, so that the expected bytes do not depend on the version of zstd.
-        let blocks: Vec<_> = [&b"block one"[..], b"2"].map(|raw| (id(raw), pack_block(raw))).into();
+        let blocks: Vec<_> = [&b"block one"[..], b"2"].map(|raw| (id(raw), stored::pack(raw))).into();
         let (pack, _) = write(blocks.iter().map(|(id, stored)| (*id, stored)));
         assert_eq!(hex::encode(&pack), include_str!("fixture/two_blocks.pack.hex").trim());
         assert_eq!(verify(&BlockNaming::default(), &pack).unwrap().len(), 2);

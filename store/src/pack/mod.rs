@@ -85,6 +85,13 @@ struct Inner {
 }
 
 impl Inner {
+    async fn check_fence(&self) -> Result<(), StoreError> {
+        match &self.fence {
+            Some(fence) => fence.check().await.map(drop),
+            None => Ok(()),
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -213,6 +220,41 @@ impl PackStore {
         Ok(faults)
     }
 
+    /// How blocks get their ids.
+    pub fn naming(&self) -> BlockNaming {
+        self.inner.naming.clone()
+    }
+
+    /// Makes blocks durable that are compressed already; the caller has verified their ids. Those that are new become a pack of
+    /// their own, so several calls write at once. After an error nothing is pending.
+    ///
+    /// Every later owner will know these blocks: it lists the packs after it has raised the fence, and the fence is checked
+    /// after they are durable.
+    pub async fn put_packed(&self, mut blocks: Vec<(BlockId, Bytes)>) -> Result<(), StoreError> {
+        self.require_writer()?;
+        let mut seen = BTreeSet::new();
+        blocks.retain(|(id, _)| {
+            let mut state = self.inner.state();
+            state.forget_lost_block(id);
+            // A block that is only pending is not durable.
+            seen.insert(*id) && !(state.contains(id) && state.table.number(id).is_some())
+        });
+        if !blocks.is_empty() {
+            write::write_alone(&self.inner, blocks).await?;
+        }
+        self.inner.check_fence().await
+    }
+
+    fn require_writer(&self) -> Result<(), StoreError> {
+        match self.inner.epoch {
+            Some(_) => Ok(()),
+            None => Err(StoreError::refused(
+                &self.inner.folder,
+                "opened to read; open it with an epoch to write",
+            )),
+        }
+    }
+
     /// Begins to write a closed pack, and waits while too many are being written.
     async fn launch(&self, closed: u64) {
         let mut in_flight = self.in_flight.lock().await;
@@ -246,12 +288,7 @@ impl PackStore {
 #[async_trait]
 impl Blocks for PackStore {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
-        if self.inner.epoch.is_none() {
-            return Err(StoreError::refused(
-                &self.inner.folder,
-                "opened to read; open it with an epoch to write",
-            ));
-        }
+        self.require_writer()?;
         if raw.len() > limits::BLOCK_MAX_BYTES {
             let detail = format!(
                 "a block of {} bytes exceeds the limit of {}",
@@ -272,7 +309,7 @@ impl Blocks for PackStore {
         if waiting > self.settings.packs_in_flight + self.settings.packs_failed {
             self.flush_pending().await?;
         }
-        let stored = format::pack_block(&raw);
+        let stored = headwater_block::stored::pack(&raw);
         let closed = self.inner.state().add(id, stored, self.settings.pack_bytes);
         if let Some(closed) = closed {
             self.launch(closed).await;

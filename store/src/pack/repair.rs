@@ -149,7 +149,7 @@ impl PackStore {
         for id in &plan.in_memory {
             let raw = self.inner.cache().get(id);
             match raw.filter(|raw| self.inner.naming.fits(id, raw)) {
-                Some(raw) => self.put_again(*id, format::pack_block(&raw)),
+                Some(raw) => self.put_again(*id, headwater_block::stored::pack(&raw)),
                 None => _ = lost.insert(*id),
             }
         }

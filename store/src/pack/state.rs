@@ -152,7 +152,8 @@ impl State {
         Some(number)
     }
 
-    fn take_sequence(&mut self) -> u64 {
+    /// A sequence number that no pack of this process has.
+    pub fn take_sequence(&mut self) -> u64 {
         self.next_sequence += 1;
         self.next_sequence - 1
     }
@@ -203,9 +204,16 @@ impl State {
         if self.closed.remove(&number).is_none() {
             return;
         }
-        self.load(key, entries);
+        self.load_written(key, entries);
         for entry in entries {
             self.pending.remove(&entry.id);
+        }
+    }
+
+    /// Adds the index of a pack that this process has written.
+    pub fn load_written(&mut self, key: String, entries: &[Entry]) {
+        self.load(key, entries);
+        for entry in entries {
             self.figures.blocks_written += 1;
             self.figures.stored_bytes_written += u64::from(entry.stored);
         }

@@ -2,33 +2,45 @@
 //! block would be reported as durable that a crash can still destroy.
 
 use bytes::Bytes;
-use headwater_model::Epoch;
+use headwater_model::{BlockId, Epoch};
 
 use super::{Inner, format, open};
 use crate::objects::{Objects, Put, StoreError};
 
 /// Makes the closed pack durable, unless it is already. After an error it is still pending.
 pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
-    let Some((mut sequence, blocks)) = inner.state().closed(number) else {
+    let Some((sequence, blocks)) = inner.state().closed(number) else {
         return Ok(());
     };
-    if let Some(fence) = &inner.fence {
-        fence.check().await?;
-    }
+    inner.check_fence().await?;
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
     inner.state().gathered(&pack, &entries);
+    let key = store(inner, &pack, sequence, || inner.state().next_sequence(number)).await?;
+    inner.state().written(number, key, &entries);
+    Ok(())
+}
+
+/// Makes a pack of blocks that are not pending durable.
+pub async fn write_alone(inner: &Inner, blocks: Vec<(BlockId, Bytes)>) -> Result<(), StoreError> {
+    inner.check_fence().await?;
+    let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
+    drop(blocks);
+    let next = || inner.state().take_sequence();
+    let key = store(inner, &pack, next(), next).await?;
+    inner.state().load_written(key, &entries);
+    Ok(())
+}
+
+/// Stores a pack under the first of these sequence numbers that no other pack has, and returns its key.
+async fn store(inner: &Inner, pack: &Bytes, mut sequence: u64, next: impl Fn() -> u64) -> Result<String, StoreError> {
     loop {
         let key = open::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
-        let ours = match inner.objects.put_new(&key, pack.clone()).await? {
-            Put::Created => true,
-            Put::Exists => is_ours(inner.objects.as_ref(), &key, &pack).await?,
-        };
-        if ours {
-            inner.state().written(number, key, &entries);
-            return Ok(());
+        let put = inner.objects.put_new(&key, pack.clone()).await?;
+        if put == Put::Created || is_ours(inner.objects.as_ref(), &key, pack).await? {
+            return Ok(key);
         }
-        sequence = inner.state().next_sequence(number);
+        sequence = next();
     }
 }
 

@@ -146,7 +146,11 @@ impl SyncStore {
 
     /// Verifies that these bytes are a slice of this sync.
     pub(super) fn verify_slice(&self, key: &str, bytes: Bytes) -> Result<(Frame, SyncSliceHeader), StoreError> {
-        let frame = Frame::open(FrameKind::SyncSlice, bytes).map_err(|e| StoreError::damaged(key, e))?;
+        let kind = match FrameKind::SyncLeafList.begins(&bytes) {
+            true => FrameKind::SyncLeafList,
+            false => FrameKind::SyncSlice,
+        };
+        let frame = Frame::open(kind, bytes).map_err(|e| StoreError::damaged(key, e))?;
         let header: SyncSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;
         if (&header.replica_set, header.incarnation) != (&self.replica_set, self.incarnation) {
             return Err(StoreError::damaged(key, "it belongs to another sync"));

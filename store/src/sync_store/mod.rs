@@ -3,7 +3,7 @@
 //! | key under `sync/<incarnation>/` | holds |
 //! |---|---|
 //! | `begin` | the frame the sync began with |
-//! | `slice/<collection>/<part>/<number>` | a sync slice; part and number are 8 hexadecimal digits |
+//! | `slice/<collection>/<part>/<number>` | a sync slice, or the list of its leaves; part and number are 8 hexadecimal digits |
 //! | `end` | record: the end of the scan |
 //! | `removed` | record: the slices are no longer needed, and those that are left may be removed |
 //!
@@ -24,10 +24,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_block::list::{self, ByCollection, ListedLeaf};
 use headwater_model::{CollectionUuid, Incarnation, ReplicaSetId};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader, SyncEnd};
-use headwater_protocol::frame::Frame;
-use headwater_protocol::slices::PartProgress;
+use headwater_protocol::frame::{Frame, FrameKind};
+use headwater_protocol::slices::{PartProgress, SMALL_COLLECTIONS};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::fence::Fence;
@@ -47,6 +48,15 @@ pub struct SliceRef {
     pub part: u32,
     /// Its number within the part.
     pub number: u32,
+}
+
+/// What a stored slice has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SliceContent {
+    /// Raw BSON documents, back to back in the order of the scan.
+    Documents(Bytes),
+    /// Leaves, whose blocks are in the blockstore.
+    Leaves(ByCollection<ListedLeaf>),
 }
 
 /// The progress of one part.
@@ -240,10 +250,9 @@ impl SyncStore {
             if let Some(ended) = &state.ended {
                 return Ok(ended.clone());
             }
-            let open = state
-                .parts
-                .iter()
-                .find(|((collection, _), p)| !p.done && !end.dropped.contains(collection));
+            let open = state.parts.iter().find(|((collection, _), p)| {
+                !p.done && *collection != SMALL_COLLECTIONS && !end.dropped.contains(collection)
+            });
             let detail = match (&state.begun, open) {
                 (None, _) => Some("the initial sync has not begun; open the stream again".to_owned()),
                 (_, Some(((collection, part), held))) => Some(format!(
@@ -275,14 +284,19 @@ impl SyncStore {
         self.state().parts.values().flat_map(|part| &part.sizes).sum()
     }
 
-    /// Reads and verifies one slice, and returns its documents as raw BSON back to back.
-    pub async fn read(&self, slice: &SliceRef) -> Result<Bytes, StoreError> {
+    /// Reads and verifies one slice.
+    pub async fn read(&self, slice: &SliceRef) -> Result<SliceContent, StoreError> {
         let key = self.slice_key(slice.collection, slice.part, slice.number);
         let (frame, header) = self.verify_slice(&key, self.objects.get(&key).await?)?;
         if (header.collection, header.part, header.number) != (slice.collection, slice.part, slice.number) {
             return Err(StoreError::damaged(&key, "it is another slice"));
         }
-        frame.payload().map_err(|e| StoreError::damaged(&key, e))
+        let payload = frame.payload().map_err(|e| StoreError::damaged(&key, e))?;
+        if !FrameKind::SyncLeafList.begins(frame.bytes()) {
+            return Ok(SliceContent::Documents(payload));
+        }
+        let leaves = list::decode(&payload).ok_or_else(|| StoreError::damaged(&key, "it is no list of leaves"))?;
+        Ok(SliceContent::Leaves(leaves))
     }
 
     fn refuse_if_removed(&self) -> Result<(), SliceError> {

@@ -1,7 +1,7 @@
 //! Accepting one sync slice.
 
-use headwater_protocol::frame::Frame;
-use headwater_protocol::slices::SyncSliceHeader;
+use headwater_protocol::frame::{Frame, FrameKind};
+use headwater_protocol::slices::{SMALL_COLLECTIONS, SyncSliceHeader};
 
 use super::{Part, SyncStore};
 use crate::objects::Put;
@@ -12,7 +12,7 @@ const PARTS_MAX: u32 = 4096;
 
 impl SyncStore {
     /// Stores a slice, or finds that it was stored before. Only the frame's header is checked here; the caller must
-    /// have validated the documents.
+    /// have validated the documents, and made the blocks of leaves durable.
     pub async fn put(&self, frame: Frame) -> Result<(), SliceError> {
         let header = self.check(&frame)?;
         let place = (header.collection, header.part);
@@ -71,17 +71,20 @@ impl SyncStore {
                 detail: "the initial sync has not begun; open the stream again".to_owned(),
             });
         };
-        if !begun
-            .collections
-            .iter()
-            .any(|collection| collection.uuid == header.collection)
+        let is_small =
+            (header.collection, header.part) == (SMALL_COLLECTIONS, 0) && FrameKind::SyncLeafList.begins(frame.bytes());
+        if !is_small
+            && !begun
+                .collections
+                .iter()
+                .any(|collection| collection.uuid == header.collection)
         {
             return Err(invalid(format!(
                 "the initial sync does not include collection {}",
                 header.collection
             )));
         }
-        if header.part >= PARTS_MAX || header.number == u32::MAX || (header.count == 0 && !header.last) {
+        if header.part >= PARTS_MAX || header.number == u32::MAX || (header.count == 0 && !header.last && !is_small) {
             let (part, number, count) = (header.part, header.number, header.count);
             return Err(invalid(format!(
                 "part {part}, slice {number} or {count} documents is out of range"

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use headwater_block::slice::{self, LeafSlice};
 use headwater_protocol::frame::{Frame, FrameKind, seal};
 use headwater_protocol::slices::{SyncSliceHeader, documents};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -85,7 +86,7 @@ async fn forward(mut agent: TcpStream, service: &str, mut gates: watch::Receiver
     let mut body = Bytes::from(received).slice(head_end..);
     let path = head.split(' ').nth(1).context("a request without a path")?.to_owned();
     if path.ends_with("/sync/slice") {
-        let header: SyncSliceHeader = Frame::open(FrameKind::SyncSlice, body.clone())?.header()?;
+        let (header, _) = opened(&body)?;
         gates
             .wait_for(|gates| header.number == 0 || !gates.first_slices_only)
             .await?;
@@ -115,10 +116,22 @@ async fn forward(mut agent: TcpStream, service: &str, mut gates: watch::Receiver
     Ok(())
 }
 
+/// Header and documents of a sync slice of either form.
+fn opened(body: &Bytes) -> Result<(SyncSliceHeader, Bytes)> {
+    if FrameKind::SyncSlice.begins(body) {
+        let frame = Frame::open(FrameKind::SyncSlice, body.clone())?;
+        return Ok((frame.header()?, frame.payload()?));
+    }
+    let (slice, mut all) = (LeafSlice::open(body.clone())?, Vec::new());
+    for leaf in slice.leaves.iter().flat_map(|(_, leaves)| leaves) {
+        all.extend(slice::documents(leaf)?);
+    }
+    Ok((slice.header, all.concat().into()))
+}
+
+/// A slice that loses documents is sent on as plain documents.
 fn with_holes(body: Bytes) -> Result<Bytes> {
-    let frame = Frame::open(FrameKind::SyncSlice, body.clone())?;
-    let mut header: SyncSliceHeader = frame.header()?;
-    let raw = frame.payload()?;
+    let (mut header, raw) = opened(&body)?;
     let mut kept = Vec::new();
     let mut count = 0;
     for document in documents(&raw) {

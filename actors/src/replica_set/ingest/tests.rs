@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bson::rawdoc;
+use headwater_block::leaves::LeafWriter;
+use headwater_block::sort::Window;
 use headwater_cluster::{Control, NodeId, Settings};
 use headwater_host::Host;
 use headwater_host::memory::MemoryDisk;
@@ -16,14 +18,14 @@ use crate::base::context::NodeContext;
 use crate::base::outlines::Outlines;
 use crate::base::settings::Tuning;
 
-const COLLECTION: CollectionUuid = CollectionUuid([7; 16]);
+pub(crate) const COLLECTION: CollectionUuid = CollectionUuid([7; 16]);
 
-fn at(n: u32) -> Optime {
+pub(crate) fn at(n: u32) -> Optime {
     Optime::new(Ts::new(n, 1), 1)
 }
 
 /// A replica set that was registered just now, on a node in memory.
-async fn registered() -> Arc<ReplicaSetContext> {
+pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
     let (host, node) = (Host::real().unwrap(), NodeId(1));
     let kv = Arc::new(MemoryDisk::new().open());
     let control = Control::start(&host, kv, node, Settings::single(node)).await.unwrap();
@@ -72,7 +74,7 @@ fn phase(set: &ReplicaSetContext) -> Phase {
     set.record().unwrap().1.phase
 }
 
-fn begin(set: &ReplicaSetContext) -> Frame {
+pub(crate) fn begin(set: &ReplicaSetContext) -> Frame {
     let header = SyncBeginHeader {
         replica_set: set.id.clone(),
         incarnation: set.record().unwrap().1.incarnation,
@@ -93,8 +95,9 @@ fn begin(set: &ReplicaSetContext) -> Frame {
     Frame::open(FrameKind::SyncBegin, bytes).unwrap()
 }
 
-fn slice(set: &ReplicaSetContext) -> Bytes {
-    let header = SyncSliceHeader {
+/// The header of the only slice of the collection.
+pub(crate) fn header(set: &ReplicaSetContext) -> SyncSliceHeader {
+    SyncSliceHeader {
         replica_set: set.id.clone(),
         incarnation: set.record().unwrap().1.incarnation,
         collection: COLLECTION,
@@ -104,8 +107,50 @@ fn slice(set: &ReplicaSetContext) -> Bytes {
         count: 1,
         resume: bson::doc! { "documents": 1_i64 },
         last: true,
-    };
-    frame::seal(FrameKind::SyncSlice, &header, rawdoc! { "_id": 1 }.as_bytes()).unwrap()
+    }
+}
+
+pub(crate) fn slice(set: &ReplicaSetContext) -> Bytes {
+    frame::seal(FrameKind::SyncSlice, &header(set), rawdoc! { "_id": 1 }.as_bytes()).unwrap()
+}
+
+/// A slice of leaves with as many documents of the collection as the header says.
+pub(crate) fn leaves(header: SyncSliceHeader) -> Bytes {
+    let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+    let documents = (0..header.count).flat_map(|n| rawdoc! { "_id": n.to_string() }.into_bytes());
+    window.push(documents.collect()).unwrap();
+    writer.add(&window.take_all());
+    LeafSlice {
+        header,
+        leaves: vec![(COLLECTION, writer.finish().leaves)],
+    }
+    .seal()
+    .unwrap()
+}
+
+pub(crate) async fn raise_level(set: &ReplicaSetContext) {
+    let (cluster, nodes) = ("test".to_owned(), Default::default());
+    submit(&set.ctx.control, Command::BeginCluster { cluster, nodes })
+        .await
+        .unwrap();
+    let (level, nodes) = (Level(2), set.ctx.control.state().nodes.keys().copied().collect());
+    submit(&set.ctx.control, Command::RaiseLevel { level, nodes })
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leaves_are_taken_once_every_daemon_can_read_them_and_stored_once() {
+    let set = registered().await;
+    set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
+    let (slice, packs) = (leaves(header(&set)), || set.repository.blocks().stats().packs);
+    let refusal = set.sync_slice(slice.clone()).await.unwrap_err();
+    assert_eq!((refusal.kind, packs()), (RefusalKind::Conflict, 0));
+    raise_level(&set).await;
+    for _ in 0..2 {
+        set.sync_slice(slice.clone()).await.unwrap();
+        assert_eq!(packs(), 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use headwater_cluster::ImageRef;
 use headwater_cluster::integrity::{CheckKind, DamageKind};
 use headwater_head::Image;
 use headwater_head::inspect::{BlockFault, Inspection};
-use headwater_model::Incarnation;
+use headwater_model::{Incarnation, Phase};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 
@@ -70,7 +70,9 @@ impl Run {
         // Blocks that the head has written again since their pack was lost count as present. The flush makes that true
         // for other nodes, too.
         store.flush().await?;
-        let extent = (self.snapshot.is_some(), self.snapshot.is_none() && all_read);
+        // An initial sync needs leaves that no image refers to yet.
+        let is_all = all_read && self.set.record()?.1.phase == Phase::Complete;
+        let extent = (self.snapshot.is_some(), self.snapshot.is_none() && is_all);
         let mut findings = by_object(
             inspection.faults,
             |id| store.pack_of(&id),

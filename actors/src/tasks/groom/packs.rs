@@ -18,7 +18,7 @@ use headwater_cluster::grooms::PACKS_PER_COMMAND;
 use headwater_cluster::{Command, GroomReport, ReplicaSet};
 use headwater_head::Image;
 use headwater_head::live_blocks::{LiveBlockMarker, visit};
-use headwater_model::{BlockId, Ts, limits};
+use headwater_model::{BlockId, Phase, Ts, limits};
 use headwater_store::objects::StoreError;
 use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
@@ -56,6 +56,10 @@ pub async fn groom(
     let store = set.repository.blocks();
     let live_bytes = store.begin_live_scan();
     let live_bytes = live_bytes.ok_or_else(|| Fault::Retry("another count of live blocks is running".to_owned()))?;
+    // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
+    if set.record()?.1.phase != Phase::Complete {
+        return Err(Fault::Retry("a new initial sync has begun".to_owned()));
+    }
     // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
     let head = image_of_head(set).await?;
     mark(set, &live_bytes).await?;

@@ -7,7 +7,7 @@
 use headwater_model::limits;
 
 /// Whether a record of this encoded length gets a leaf of its own.
-pub(super) fn is_always_boundary(len: usize) -> bool {
+pub fn is_always_boundary(len: usize) -> bool {
     len > limits::LEAF_MAX_BYTES
 }
 
@@ -15,7 +15,8 @@ pub(super) fn is_always_boundary(len: usize) -> bool {
 ///
 /// The chance to end here grows with the record's length, so that leaves of large and of small records get similar
 /// sizes. The length is rounded up to a power of two, so that a document that grows a little moves no boundary.
-pub(super) fn leaf_ends(size: usize, key: &[u8], len: usize) -> bool {
+#[inline]
+pub fn leaf_ends(size: usize, key: &[u8], len: usize) -> bool {
     if size < limits::LEAF_MIN_BYTES {
         return false;
     }
@@ -28,7 +29,7 @@ pub(super) fn leaf_ends(size: usize, key: &[u8], len: usize) -> bool {
 ///
 /// Large keys end a node by its size, but never before its second child: each level must have fewer nodes than the one
 /// below.
-pub(super) fn node_ends(level: u8, children: usize, size: usize, key: &[u8]) -> bool {
+pub fn node_ends(level: u8, children: usize, size: usize, key: &[u8]) -> bool {
     children >= 2
         && (children >= limits::NODE_MAX_CHILDREN
             || size >= limits::LEAF_MAX_BYTES

@@ -16,8 +16,9 @@
 
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
+use headwater_oplog::record::PLAIN_DOCUMENT;
 
-pub(super) const HEADER: usize = 9;
+const HEADER: usize = 9;
 const MAGIC: [u8; 4] = *b"HWN\x01";
 const SEALED: u8 = 1;
 
@@ -102,21 +103,31 @@ impl Leaf {
     }
 
     /// Key of record `at`, which must be below `len`, as a borrowed slice.
+    #[inline]
     pub fn key_bytes(&self, at: usize) -> &[u8] {
         let [key, value, _] = self.spans[at];
         &self.raw[key as usize..value as usize]
     }
 
     /// Key of record `at`, which must be below `len`.
+    #[inline]
     pub fn key(&self, at: usize) -> Bytes {
         let [key, value, _] = self.spans[at];
         self.raw.slice(key as usize..value as usize)
     }
 
     /// Value of record `at`, which must be below `len`.
+    #[inline]
     pub fn value(&self, at: usize) -> Bytes {
         let [_, value, end] = self.spans[at];
         self.raw.slice(value as usize..end as usize)
+    }
+
+    /// Key and value of each record.
+    pub fn records(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let record =
+            |&[key, value, end]: &[u32; 3]| self.raw[key as usize..end as usize].split_at((value - key) as usize);
+        self.spans.iter().map(record)
     }
 
     /// The first record whose key is at or after `key`.
@@ -205,34 +216,41 @@ fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeFaul
 }
 
 /// A node being written: header, then items.
-pub(super) struct NodeBuffer {
+pub struct NodeBuffer {
     bytes: Vec<u8>,
     count: u32,
 }
 
 impl NodeBuffer {
-    pub(super) fn new(level: u8) -> Self {
-        let mut bytes = Vec::with_capacity(limits::LEAF_TARGET_BYTES);
+    /// An empty node of this level.
+    pub fn new(level: u8) -> Self {
+        NodeBuffer::with_capacity(level, limits::LEAF_TARGET_BYTES)
+    }
+
+    pub(crate) fn with_capacity(level: u8, bytes: usize) -> Self {
+        let mut bytes = Vec::with_capacity(bytes);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&[level, 0, 0, 0, 0]);
         NodeBuffer { bytes, count: 0 }
     }
 
-    pub(super) fn count(&self) -> usize {
+    /// How many items it has.
+    pub fn count(&self) -> usize {
         self.count as usize
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether it has no item.
+    pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Bytes of the items so far.
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.bytes.len() - HEADER
     }
 
     /// Puts a record into a leaf.
-    pub(super) fn record(&mut self, key: &[u8], value: &[u8]) {
+    pub fn record(&mut self, key: &[u8], value: &[u8]) {
         put_varint(&mut self.bytes, key.len() as u64);
         put_varint(&mut self.bytes, value.len() as u64);
         self.bytes.extend_from_slice(key);
@@ -240,8 +258,20 @@ impl NodeBuffer {
         self.count += 1;
     }
 
+    /// Puts the record of a document into a leaf of a collection that is not capped. Returns where the document begins.
+    #[inline]
+    pub fn document(&mut self, key: &[u8], document: &[u8]) -> usize {
+        put_varint(&mut self.bytes, key.len() as u64);
+        put_varint(&mut self.bytes, 1 + document.len() as u64);
+        self.bytes.extend_from_slice(key);
+        self.bytes.push(PLAIN_DOCUMENT);
+        self.bytes.extend_from_slice(document);
+        self.count += 1;
+        self.bytes.len() - document.len()
+    }
+
     /// Puts a child into an interior node.
-    pub(super) fn child(&mut self, entry: &Entry) {
+    pub fn child(&mut self, entry: &Entry) {
         put_varint(&mut self.bytes, entry.last.len() as u64);
         self.bytes.extend_from_slice(&entry.last);
         self.bytes.extend_from_slice(&entry.id.0);
@@ -251,24 +281,37 @@ impl NodeBuffer {
         self.count += 1;
     }
 
-    /// The finished node. The buffer is then empty again.
-    pub(super) fn finish(&mut self) -> Bytes {
-        let level = self.bytes[4];
-        let mut done = std::mem::replace(self, NodeBuffer::new(level));
-        done.bytes[5..9].copy_from_slice(&done.count.to_le_bytes());
-        done.bytes.into()
+    /// The finished node.
+    pub fn finish(mut self) -> Bytes {
+        self.as_node();
+        self.bytes.into()
+    }
+
+    /// The node of the items so far.
+    pub(crate) fn as_node(&mut self) -> &[u8] {
+        self.bytes[5..HEADER].copy_from_slice(&self.count.to_le_bytes());
+        &self.bytes
+    }
+
+    /// Removes all items, and keeps the memory.
+    pub(crate) fn clear(&mut self) {
+        self.bytes.truncate(HEADER);
+        self.count = 0;
     }
 }
 
-/// Length of a record in a leaf.
-pub(super) fn record_len(key: &[u8], value: &[u8]) -> usize {
-    varint_len(key.len()) + varint_len(value.len()) + key.len() + value.len()
+/// Length of a record in a leaf, whose key and value have these lengths.
+#[inline]
+pub fn record_len(key: usize, value: usize) -> usize {
+    varint_len(key) + varint_len(value) + key + value
 }
 
+#[inline]
 fn varint_len(value: usize) -> usize {
     (usize::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
+#[inline]
 fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -283,6 +326,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     fn take(&mut self, len: usize) -> Result<&'a [u8], NodeFault> {
         let end = self.at.checked_add(len).ok_or(NodeFault::Length(self.at))?;
         let taken = self.raw.get(self.at..end).ok_or(NodeFault::Length(self.at))?;
@@ -290,6 +334,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<u64, NodeFault> {
         let start = self.at;
         let mut value = 0u64;

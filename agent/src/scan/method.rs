@@ -1,0 +1,134 @@
+//! Chooses how a collection is read.
+//!
+//! Natural order costs the server least. But the daemon must compress documents a second time if they are further from the order
+//! of `_id` than the agent's window can sort, as with UUIDs. Such collections are read through the index of `_id`.
+
+use bson::{Bson, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
+
+use super::listing::FoundCollection;
+use super::plan::{self, DocumentCount, Method};
+use crate::context::StreamContext;
+use crate::source::{Member, SourceError, uuid};
+
+/// Documents to sample for each part, to find its boundaries.
+const SAMPLE_PER_PART: u32 = 24;
+/// Documents to sample to judge the order. In the largest collection that is not split they are 4 MiB apart, well within the
+/// window.
+const SAMPLE_OF_ORDER: u32 = 256;
+/// From this size on, finding a document in the index costs little beside sending it.
+const LARGE_DOCUMENT_BYTES: u64 = 4 << 10;
+
+/// The size according to the collection's statistics; 0 if there are none.
+pub async fn size(node: &Member, found: &FoundCollection) -> DocumentCount {
+    let command = doc! { "collStats": &found.namespace.coll };
+    // The collection may have been renamed just now. For an estimate, 0 is good enough.
+    let stats = node.command(&found.namespace.db, command).await.unwrap_or_default();
+    let number = |name: &str| match stats.get(name) {
+        Some(Bson::Int32(number)) => (*number).max(0) as u64,
+        Some(Bson::Int64(number)) => (*number).max(0) as u64,
+        Some(Bson::Double(number)) => *number as u64,
+        _ => 0,
+    };
+    DocumentCount {
+        documents: number("count"),
+        bytes: number("size"),
+    }
+}
+
+/// The method for a collection of this size.
+pub async fn choose(
+    ctx: &StreamContext,
+    node: &Member,
+    found: &FoundCollection,
+    size: DocumentCount,
+) -> Result<Method, SourceError> {
+    let settings = &ctx.settings;
+    if !found.may_split() {
+        return Ok(Method::Natural);
+    }
+    let parts = plan::parts_wanted(size.bytes, settings.split_over_bytes, settings.split_max_parts);
+    if parts > 1 {
+        let bounds = plan::boundaries(&sample(node, found, parts * SAMPLE_PER_PART).await?, parts);
+        return Ok(if bounds.is_empty() {
+            Method::Natural
+        } else {
+            Method::Ranges(bounds)
+        });
+    }
+    let (window, document) = (settings.window_bytes() as u64, size.average_bytes());
+    if !ctx.sends_leaves || size.bytes <= window / 2 {
+        return Ok(Method::Natural);
+    }
+    if document >= LARGE_DOCUMENT_BYTES {
+        return Ok(Method::Ranges(Vec::new()));
+    }
+    // Only speed depends on the answers, so a server may refuse them.
+    let ids = sample(node, found, SAMPLE_OF_ORDER).await.unwrap_or_default();
+    let places = record_ids(node, found, &ids).await.unwrap_or_default();
+    Ok(match disorder(&places).saturating_mul(document) > window / 2 {
+        true => Method::Ranges(plan::boundaries(
+            &ids,
+            settings.split_max_parts.min(settings.scans_at_once as u32),
+        )),
+        false => Method::Natural,
+    })
+}
+
+/// By how many documents one is stored before another with a lower `_id`, at most. `places` are in the order of `_id`.
+fn disorder(places: &[u64]) -> u64 {
+    let behind = |greatest: &mut u64, place: &u64| {
+        *greatest = (*greatest).max(*place);
+        Some(*greatest - place)
+    };
+    places.iter().scan(0, behind).max().unwrap_or(0)
+}
+
+/// Random `{_id: …}` documents in index order; none if the collection was renamed or dropped in the meantime.
+async fn sample(node: &Member, found: &FoundCollection, size: u32) -> Result<Vec<RawDocumentBuf>, SourceError> {
+    let command = rawdoc! {
+        "aggregate": found.namespace.coll.as_str(),
+        "pipeline": [{ "$sample": { "size": i64::from(size) } }, { "$project": { "_id": 1 } }, { "$sort": { "_id": 1 } }],
+        "cursor": { "batchSize": 10_000 },
+        "readConcern": { "level": "majority" },
+    };
+    all(node, found, command).await
+}
+
+/// The numbers under which the server stores these documents, in the order of `_id`. It counts them up as it inserts.
+async fn record_ids(node: &Member, found: &FoundCollection, ids: &[RawDocumentBuf]) -> Result<Vec<u64>, SourceError> {
+    let ids: RawArrayBuf = ids.iter().filter_map(|id| id.get("_id").ok().flatten()).collect();
+    let command = rawdoc! {
+        "find": uuid(found.uuid), "filter": { "_id": { "$in": ids } }, "sort": { "_id": 1 }, "projection": { "_id": 1 },
+        "showRecordId": true, "readConcern": { "level": "majority" },
+    };
+    let place = |document: &RawDocumentBuf| u64::try_from(document.get_i64("$recordId").ok()?).ok();
+    Ok(all(node, found, command).await?.iter().filter_map(place).collect())
+}
+
+async fn all(
+    node: &Member,
+    found: &FoundCollection,
+    command: RawDocumentBuf,
+) -> Result<Vec<RawDocumentBuf>, SourceError> {
+    let mut all = Vec::new();
+    let mut batches = node.batches(&found.namespace.db, command, None).await?;
+    while let Some(batch) = batches.next().await? {
+        for document in batch.documents()? {
+            all.push(document?.to_owned());
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disorder_is_the_longest_step_back() {
+        assert_eq!(
+            [&[][..], &[1, 5, 900], &[1, 50, 40, 20, 60], &[900, 5, 1]].map(disorder),
+            [0, 0, 30, 899]
+        );
+    }
+}

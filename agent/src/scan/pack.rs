@@ -1,0 +1,199 @@
+//! Turns the pieces that a scan reads into slices of sorted leaves. Pure.
+//!
+//! Documents wait in the sorting window and in the open leaf, so a slice cannot carry the position of the newest piece. It
+//! carries that of the newest piece up to which every document is in a finished leaf. A scan that continues there sends some
+//! documents again, which is harmless.
+
+use std::collections::VecDeque;
+
+use bson::Document;
+use headwater_block::leaves::{Finished, LeafWriter};
+use headwater_block::sort::Window;
+use headwater_model::limits;
+use headwater_oplog::raw::BsonFault;
+
+use super::read::ScannedRun;
+
+/// The leaves of one slice, and the position at which the scan continues after it.
+#[derive(Debug)]
+pub struct Packed {
+    /// The leaves.
+    pub finished: Finished,
+    /// See [`mod@super::plan`].
+    pub resume: Document,
+    /// Whether this is the end of the part.
+    pub last: bool,
+}
+
+/// Makes the slices of one part.
+pub struct Packer {
+    window: Window,
+    window_bytes: usize,
+    /// The position after each piece of the window.
+    waiting: VecDeque<Document>,
+    /// The position after the pieces that have left the window.
+    taken: Document,
+    /// The position up to which all documents are in a slice.
+    resume: Document,
+    writer: LeafWriter,
+    /// The leaves of the next slice.
+    slice: Finished,
+    slice_bytes: usize,
+    slices: usize,
+}
+
+impl Packer {
+    /// Begins at the position `resume`.
+    pub fn new(resume: Document, slice_bytes: usize, window_bytes: usize) -> Self {
+        Packer {
+            window: Window::default(),
+            window_bytes,
+            waiting: VecDeque::new(),
+            taken: resume.clone(),
+            resume,
+            writer: LeafWriter::default(),
+            slice: Finished::default(),
+            slice_bytes,
+            slices: 0,
+        }
+    }
+
+    /// Takes the next piece, and returns the slices that are complete now.
+    pub fn add(&mut self, piece: ScannedRun) -> Result<Vec<Packed>, BsonFault> {
+        self.window.push(piece.slice.payload.into())?;
+        self.waiting.push_back(piece.resume);
+        let mut slices = Vec::new();
+        while (piece.last || self.window.bytes() > self.window_bytes)
+            && let Some(after) = self.waiting.pop_front()
+        {
+            let last = piece.last && self.waiting.is_empty();
+            self.writer.add(&self.window.take_oldest());
+            if last || self.writer.open_bytes() >= self.slice_bytes {
+                self.writer.end_leaf();
+            }
+            let before = std::mem::replace(&mut self.taken, after);
+            for leaf in std::mem::take(&mut self.writer.finished) {
+                if self.is_full() {
+                    slices.push(self.close(false));
+                }
+                // The first of these leaves has what earlier pieces left in the open one.
+                self.slice.append(leaf);
+                self.resume.clone_from(&before);
+            }
+            if self.writer.open_bytes() == 0 {
+                self.resume.clone_from(&self.taken);
+            }
+            if last || self.is_full() {
+                slices.push(self.close(last));
+            }
+        }
+        Ok(slices)
+    }
+
+    fn close(&mut self, last: bool) -> Packed {
+        self.slices += 1;
+        Packed {
+            finished: std::mem::take(&mut self.slice),
+            resume: self.resume.clone(),
+            last,
+        }
+    }
+
+    /// Each slice becomes a pack, so its compressed size counts. The first ones are smaller, so that progress shows early.
+    fn is_full(&self) -> bool {
+        let times = (self.slices + 1).min(limits::SYNC_LEAVES_MAX_RATIO);
+        self.slice.stored_bytes >= self.slice_bytes || self.slice.bytes >= times * self.slice_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use bson::{RawDocument, doc, rawdoc};
+    use headwater_block::slice::documents;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::slicer::ClosedSlice;
+
+    /// The ids in each slice, and how many documents of the scan its position covers.
+    fn packed(ids: &[i32], per_piece: usize, slice_bytes: usize, window_bytes: usize) -> Vec<(Vec<i32>, usize)> {
+        let mut packer = Packer::new(doc! { "read": 0 }, slice_bytes, window_bytes);
+        let (mut read, mut slices) = (0, Vec::new());
+        for piece in ids.chunks(per_piece).chain([&[][..]]) {
+            read += piece.len() as i32;
+            let payload = piece
+                .iter()
+                .map(|id| rawdoc! { "_id": *id, "text": "x".repeat(1000) }.into_bytes());
+            let slice = ClosedSlice {
+                payload: payload.collect::<Vec<_>>().concat(),
+                count: piece.len() as u32,
+            };
+            let (resume, last) = (doc! { "read": read }, piece.is_empty());
+            slices.extend(packer.add(ScannedRun { slice, resume, last }).unwrap());
+        }
+        assert_eq!(slices.iter().position(|slice| slice.last), Some(slices.len() - 1));
+        let content = |slice: Packed| {
+            let all = slice.finished.leaves.iter().flat_map(|leaf| documents(leaf).unwrap());
+            let ids = all.map(|document| RawDocument::from_bytes(&document).unwrap().get_i32("_id").unwrap());
+            (ids.collect(), slice.resume.get_i32("read").unwrap() as usize)
+        };
+        slices.into_iter().map(content).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn no_slice_has_a_position_beyond_a_document_that_was_not_sent(
+            offsets in prop::collection::vec(prop_oneof![50 => 0..30, 1 => -2000..2000], 0..1500),
+            per_piece in 1usize..200,
+            slice_bytes in 1usize..200_000,
+            window_bytes in 0usize..300_000,
+        ) {
+            let ids: Vec<i32> = offsets.iter().zip(0..).map(|(offset, n)| n + offset).collect();
+            let (mut sent, mut covered) = (BTreeSet::new(), 0);
+            for (some, read) in packed(&ids, per_piece, slice_bytes, window_bytes) {
+                sent.extend(some);
+                prop_assert!(ids[covered..read].iter().all(|id| sent.contains(id)));
+                covered = read;
+            }
+            prop_assert_eq!(covered, ids.len());
+        }
+    }
+
+    #[test]
+    fn long_ids_and_a_window_that_empties_at_once_give_no_larger_slices() {
+        let documents = (0..100).map(|n| rawdoc! { "_id": format!("{}{n}", "x".repeat(50_000)) }.into_bytes());
+        let slice = ClosedSlice {
+            payload: documents.flatten().collect(),
+            count: 100,
+        };
+        let slices = Packer::new(doc! {}, 500_000, 0).add(ScannedRun {
+            slice,
+            resume: doc! {},
+            last: true,
+        });
+        assert_eq!(
+            slices
+                .unwrap()
+                .iter()
+                .map(|slice| slice.finished.documents)
+                .collect::<Vec<_>>(),
+            [5; 20]
+        );
+    }
+
+    #[test]
+    fn disorder_within_the_window_is_sorted_out_and_the_position_keeps_up() {
+        let ids: Vec<i32> = (0..4096).map(|n| n ^ 127).collect();
+        let mut sent = Vec::new();
+        let slices = packed(&ids, 50, 100_000, 200_000);
+        assert!(slices.len() > 8);
+        for (some, read) in slices {
+            sent.extend(some);
+            assert!(read + 200 >= sent.len());
+        }
+        assert_eq!(sent, (0..4096).collect::<Vec<_>>());
+    }
+}

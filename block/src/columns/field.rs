@@ -1,0 +1,93 @@
+//! What encoder and decoder must agree on: the fields of a leaf, and how their values are stored.
+
+use headwater_oplog::raw::kind;
+
+/// The tag that ends a document or an array.
+pub const END: u8 = 0;
+/// The length byte of a value whose length follows as a u32.
+pub const LONG: u8 = u8::MAX;
+/// Deeper documents are not stored by columns, so that recursion needs little stack.
+pub const MAX_DEPTH: usize = 32;
+/// The length of a UUID, as BSON writes it.
+pub const UUID_LENGTH: [u8; 4] = [16, 0, 0, 0];
+/// Up to so many bytes are copied or compared by one instruction.
+pub const SHORT: usize = 16;
+
+/// How the values of a field are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// So many bytes each, at most [`SHORT`].
+    Fixed(u8),
+    /// A length and the text, without its final zero.
+    Text,
+    /// A length, the subtype and the bytes.
+    Binary,
+    /// By the fields within.
+    Document,
+    /// By its items, whose names are their positions.
+    Array,
+}
+
+impl Shape {
+    /// The shape of the field with this prefix; `None` if the prefix is not valid, or its type is a rare one.
+    pub fn of(prefix: &[u8]) -> Option<Shape> {
+        let (&kind, name) = prefix.split_first()?;
+        if !name.is_empty() {
+            match &name[name.iter().position(|byte| *byte == 0)? + 1..] {
+                [] => {}
+                [length @ .., _] if kind == kind::BINARY && length == UUID_LENGTH => return Some(Shape::Fixed(16)),
+                _ => return None,
+            }
+        }
+        Some(match kind {
+            kind::UNDEFINED | kind::NULL | kind::MIN_KEY | kind::MAX_KEY => Shape::Fixed(0),
+            kind::BOOL => Shape::Fixed(1),
+            kind::INT32 => Shape::Fixed(4),
+            kind::DOUBLE | kind::DATE | kind::TIMESTAMP | kind::INT64 => Shape::Fixed(8),
+            kind::OBJECT_ID => Shape::Fixed(12),
+            kind::DECIMAL128 => Shape::Fixed(16),
+            kind::STRING | kind::CODE | kind::SYMBOL => Shape::Text,
+            kind::BINARY => Shape::Binary,
+            kind::DOCUMENT => Shape::Document,
+            kind::ARRAY => Shape::Array,
+            _ => return None,
+        })
+    }
+}
+
+/// The name of the item at a position of an array, with its final zero, as a little-endian number; and its length.
+#[inline]
+pub fn item_name(mut position: u32) -> (u128, usize) {
+    let (mut name, mut len) = (0, 1);
+    loop {
+        (name, len) = (name << 8 | u128::from(b'0' + (position % 10) as u8), len + 1);
+        position /= 10;
+        if position == 0 {
+            return (name, len);
+        }
+    }
+}
+
+/// The first [`SHORT`] bytes as a little-endian number, padded with zeros.
+#[inline(always)]
+pub fn short(bytes: &[u8]) -> u128 {
+    match bytes.first_chunk() {
+        Some(first) => u128::from_le_bytes(*first),
+        None => bytes.iter().rev().fold(0, |all, byte| all << 8 | u128::from(*byte)),
+    }
+}
+
+/// Appends the first `len` bytes of `from`. Copying too much and dropping the excess is several times as fast as a call of
+/// `memcpy` for a few bytes.
+#[inline(always)]
+pub fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
+    match from.first_chunk::<{ 2 * SHORT }>() {
+        Some(first) if len <= first.len() => {
+            let end = out.len() + len;
+            out.extend_from_slice(first);
+            out.truncate(end);
+        }
+        _ => out.extend_from_slice(from.get(..len)?),
+    }
+    Some(())
+}

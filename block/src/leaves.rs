@@ -1,0 +1,166 @@
+//! Makes the compressed leaves of a collection that is not capped, with the boundaries that a tree gives them.
+
+use bytes::Bytes;
+use headwater_model::limits;
+
+use crate::node::{NodeBuffer, record_len};
+use crate::sort::Sorted;
+use crate::{boundary, stored};
+
+/// One leaf in so many is compressed in both ways, which costs 2 %. The following ones get the way that was better.
+const TRIAL_EVERY: u64 = 64;
+
+/// A leaf as an agent sends it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PackedLeaf {
+    /// Its bytes, see [`stored`].
+    pub stored: Bytes,
+    /// [`checksum`] of its raw bytes.
+    pub checksum: u64,
+}
+
+/// CRC-64/NVME. It shows damage in transit and in compression; the daemon computes the id, which may need a secret key.
+pub fn checksum(raw: &[u8]) -> u64 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, raw)
+}
+
+/// Finished leaves.
+#[derive(Debug, Default)]
+pub struct Finished {
+    /// The leaves, in the order in which they were made.
+    pub leaves: Vec<PackedLeaf>,
+    /// Their documents.
+    pub documents: u32,
+    /// The bytes of these documents.
+    pub bytes: usize,
+    /// The bytes of the leaves, and of their first and last keys, which a daemon stores beside them.
+    pub stored_bytes: usize,
+}
+
+impl Finished {
+    /// Adds later leaves.
+    pub fn append(&mut self, later: Finished) {
+        self.leaves.extend(later.leaves);
+        self.documents += later.documents;
+        self.bytes += later.bytes;
+        self.stored_bytes += later.stored_bytes;
+    }
+}
+
+/// Takes sorted documents. If a key does not ascend, a new leaf begins with it.
+pub struct LeafWriter {
+    leaf: NodeBuffer,
+    /// Where each document of the open leaf begins.
+    starts: Vec<usize>,
+    /// The bytes of these documents.
+    bytes: usize,
+    last: Vec<u8>,
+    compression: Compression,
+    /// The lengths of the first and the last key of the open leaf.
+    key_bytes: (usize, usize),
+    /// One leaf each. The caller may take them from time to time.
+    pub finished: Vec<Finished>,
+}
+
+impl Default for LeafWriter {
+    fn default() -> Self {
+        LeafWriter {
+            leaf: NodeBuffer::new(0),
+            starts: Vec::new(),
+            bytes: 0,
+            last: Vec::new(),
+            compression: Compression {
+                written: 0,
+                by_columns: true,
+            },
+            key_bytes: (0, 0),
+            finished: Vec::new(),
+        }
+    }
+}
+
+impl LeafWriter {
+    /// Adds documents.
+    pub fn add(&mut self, sorted: &Sorted) {
+        if sorted.iter().next().is_some_and(|first| first.key <= &self.last[..]) {
+            self.end_leaf();
+        }
+        let mut last = None;
+        for one in sorted.iter() {
+            let len = record_len(one.key.len(), 1 + one.document.len());
+            if boundary::is_always_boundary(len) {
+                self.end_leaf();
+            }
+            if self.leaf.is_empty() {
+                self.key_bytes.0 = one.key.len();
+            }
+            self.key_bytes.1 = one.key.len();
+            self.starts.push(self.leaf.document(one.key, one.document));
+            self.bytes += one.document.len();
+            if boundary::leaf_ends(self.leaf.size(), one.key, len) {
+                self.end_leaf();
+            }
+            last = Some(one.key);
+        }
+        if let Some(last) = last {
+            self.last = last.to_vec();
+        }
+    }
+
+    /// The bytes of the documents that are in no finished leaf yet.
+    pub fn open_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// All leaves that were not taken, the open one included.
+    pub fn finish(mut self) -> Finished {
+        self.end_leaf();
+        let mut all = Finished::default();
+        self.finished.into_iter().for_each(|leaf| all.append(leaf));
+        all
+    }
+
+    /// Finishes the open leaf, if there is one.
+    pub fn end_leaf(&mut self) {
+        if self.leaf.is_empty() {
+            return;
+        }
+        let raw = self.leaf.as_node();
+        let (stored, checksum) = (self.compression.compress(raw, &self.starts), checksum(raw));
+        self.finished.push(Finished {
+            stored_bytes: stored.len() + self.key_bytes.0 + self.key_bytes.1,
+            leaves: vec![PackedLeaf { stored, checksum }],
+            documents: self.starts.len() as u32,
+            bytes: std::mem::take(&mut self.bytes),
+        });
+        self.starts.clear();
+        self.leaf.clear();
+    }
+}
+
+/// Chooses how the leaves of one collection are compressed.
+struct Compression {
+    written: u64,
+    by_columns: bool,
+}
+
+impl Compression {
+    fn compress(&mut self, raw: &[u8], starts: &[usize]) -> Bytes {
+        // Columns take three times the memory of a leaf, and a single document seldom repeats its names.
+        if starts.len() == 1 || raw.len() > 2 * limits::LEAF_MAX_BYTES {
+            return stored::pack(raw);
+        }
+        self.written += 1;
+        // Not the first leaves, which are all that small collections have.
+        let is_trial = self.written % TRIAL_EVERY == TRIAL_EVERY / 8;
+        let columns = (self.by_columns || is_trial).then(|| stored::pack_columns(raw, starts));
+        let Some(columns) = columns.flatten() else {
+            return stored::pack(raw);
+        };
+        let smaller = is_trial
+            .then(|| stored::pack(raw))
+            .filter(|whole| whole.len() <= columns.len());
+        self.by_columns = smaller.is_none();
+        smaller.unwrap_or(columns)
+    }
+}

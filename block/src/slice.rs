@@ -1,0 +1,173 @@
+//! A sync slice that consists of leaves: a frame `SyncLeaves`, and the stored bytes of its leaves after it.
+//!
+//! The payload of the frame is a [list](crate::list) in which a leaf is its checksum (u64) and its stored length (u32). The
+//! leaves are outside the frame, since hashing them for it on both sides would take a tenth of an initial sync.
+
+use bytes::{Buf, BufMut, Bytes};
+use headwater_model::{BlockId, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw::BsonFault;
+use headwater_oplog::record::PLAIN_DOCUMENT;
+use headwater_oplog::validate;
+use headwater_protocol::frame::{self, Frame, FrameError, FrameKind};
+use headwater_protocol::slices::{SMALL_COLLECTIONS, SyncSliceHeader};
+
+use crate::leaves::{PackedLeaf, checksum};
+use crate::list::{self, ByCollection, ListedLeaf};
+use crate::node::{Entry, Leaf, Node, record_len};
+use crate::{boundary, section, stored};
+
+/// Why a slice is refused. Sending it again never helps.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SliceFault {
+    /// The frame cannot be used.
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    /// A document is not valid.
+    #[error(transparent)]
+    Document(#[from] BsonFault),
+    /// The leaves are not those that an agent makes.
+    #[error("the leaves of a sync slice are not valid: {0}")]
+    Leaves(&'static str),
+}
+
+/// A slice of leaves.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LeafSlice {
+    /// Its place in the scan.
+    pub header: SyncSliceHeader,
+    /// The leaves.
+    pub leaves: ByCollection<PackedLeaf>,
+}
+
+/// What a daemon stores of a slice.
+#[derive(Debug)]
+pub struct Verified {
+    /// The blocks, as they will lie in a pack.
+    pub blocks: Vec<(BlockId, Bytes)>,
+    /// The frame `SyncLeafList` that names them.
+    pub list: Frame,
+}
+
+impl LeafSlice {
+    fn all(&self) -> impl Iterator<Item = &PackedLeaf> {
+        self.leaves.iter().flat_map(|(_, leaves)| leaves)
+    }
+
+    /// The bytes to send.
+    pub fn seal(&self) -> Result<Bytes, FrameError> {
+        let payload = list::write(&self.leaves, |out, leaf| {
+            out.put_u64_le(leaf.checksum);
+            out.put_u32_le(leaf.stored.len() as u32);
+        });
+        let frame = frame::seal(FrameKind::SyncLeaves, &self.header, &payload)?;
+        let mut pieces: Vec<&[u8]> = vec![&frame];
+        pieces.extend(self.all().map(|leaf| &leaf.stored[..]));
+        Ok(pieces.concat().into())
+    }
+
+    /// Splits received bytes, without decoding the leaves.
+    pub fn open(bytes: Bytes) -> Result<LeafSlice, SliceFault> {
+        let (frame, mut rest) = Frame::open_first(FrameKind::SyncLeaves, bytes)?;
+        if frame.raw_len() > limits::SYNC_LEAF_LIST_MAX_BYTES {
+            return Err(SliceFault::Leaves("they are too many"));
+        }
+        let leaves = list::read(&frame.payload()?, |listed| {
+            let (checksum, len) = (listed.try_get_u64_le().ok()?, listed.try_get_u32_le().ok()? as usize);
+            let stored = (len <= rest.len()).then(|| rest.split_to(len))?;
+            Some(PackedLeaf { stored, checksum })
+        });
+        let leaves = leaves.filter(|_| rest.is_empty());
+        Ok(LeafSlice {
+            header: frame.header()?,
+            leaves: leaves.ok_or(SliceFault::Leaves("their lengths do not add up"))?,
+        })
+    }
+
+    /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `name` gives a block its id.
+    pub fn verify(&self, name: impl Fn(&[u8]) -> BlockId) -> Result<Verified, SliceFault> {
+        let raw_lengths = self.all().filter_map(|leaf| Some(section::split(&leaf.stored)?.0));
+        if raw_lengths.sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
+            return Err(SliceFault::Leaves("they are too large"));
+        }
+        let (mut blocks, mut list, mut documents) = (Vec::new(), Vec::new(), 0);
+        for (collection, leaves) in &self.leaves {
+            if ![SMALL_COLLECTIONS, *collection].contains(&self.header.collection) {
+                return Err(SliceFault::Leaves("they belong to another collection"));
+            }
+            let mut listed = Vec::new();
+            for packed in leaves {
+                let (raw, leaf) = decoded(packed)?;
+                let id = name(&raw);
+                listed.push(listing(id, &leaf)?);
+                blocks.push((id, packed.stored.clone()));
+                documents += leaf.len();
+            }
+            list.push((*collection, listed));
+        }
+        if documents != self.header.count as usize {
+            return Err(SliceFault::Leaves(
+                "they have another number of documents than the header says",
+            ));
+        }
+        let list = frame::seal(FrameKind::SyncLeafList, &self.header, &list::encode(&list))?;
+        let list = Frame::open(FrameKind::SyncLeafList, list)?;
+        Ok(Verified { blocks, list })
+    }
+}
+
+/// The documents of a leaf, verified.
+pub fn documents(packed: &PackedLeaf) -> Result<Vec<Bytes>, SliceFault> {
+    let (_, leaf) = decoded(packed)?;
+    Ok((0..leaf.len()).map(|at| leaf.value(at).slice(1..)).collect())
+}
+
+fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
+    let raw = stored::unpack(&packed.stored).filter(|raw| checksum(raw) == packed.checksum);
+    let raw = raw.ok_or(SliceFault::Leaves("one does not match its checksum"))?;
+    let Ok(Node::Leaf(leaf)) = Node::decode(raw.clone(), 0) else {
+        return Err(SliceFault::Leaves("one is no sorted leaf"));
+    };
+    // Columns decode to nothing but valid documents under their keys.
+    if stored::columns_of(&packed.stored).is_none() || raw.len() > limits::BSON_MAX_BYTES {
+        let mut own = Vec::new();
+        for (key, value) in leaf.records() {
+            let document = value
+                .strip_prefix(&[PLAIN_DOCUMENT])
+                .ok_or(SliceFault::Leaves("a record is no document"))?;
+            validate::document(document)?;
+            own.clear();
+            DocumentKey::append(&mut own, document)?;
+            if own != key {
+                return Err(SliceFault::Leaves("a document is under the key of another"));
+            }
+        }
+    }
+    Ok((raw, leaf))
+}
+
+fn listing(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, SliceFault> {
+    let (mut size, mut bytes, mut sealed) = (0, 0, false);
+    for (key, value) in leaf.records() {
+        let len = record_len(key.len(), value.len());
+        if sealed || (size > 0 && boundary::is_always_boundary(len)) {
+            return Err(SliceFault::Leaves("one continues beyond its boundary"));
+        }
+        (size, bytes) = (size + len, bytes + value.len() as u64);
+        sealed = boundary::leaf_ends(size, key, len);
+    }
+    // Slices of the leaf would keep all of it in memory.
+    let [first, last] = [0, leaf.len() - 1].map(|at| Bytes::copy_from_slice(leaf.key_bytes(at)));
+    let records = leaf.len() as u64;
+    let entry = Entry {
+        last,
+        id,
+        records,
+        bytes,
+        sealed,
+    };
+    Ok(ListedLeaf { first, entry })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,124 @@
+use bson::{RawDocumentBuf, rawdoc};
+use headwater_model::{CollectionUuid, Incarnation};
+
+use super::*;
+use crate::leaves::LeafWriter;
+use crate::node::NodeBuffer;
+use crate::sort::Window;
+
+const COLLECTION: CollectionUuid = CollectionUuid([7; 16]);
+
+fn slice(leaves: Vec<PackedLeaf>, count: usize) -> LeafSlice {
+    let header = SyncSliceHeader {
+        replica_set: "shop/rs0".parse().unwrap(),
+        incarnation: Incarnation(1),
+        collection: COLLECTION,
+        part: 0,
+        plan: "natural".to_owned(),
+        number: 0,
+        count: count as u32,
+        resume: bson::Document::new(),
+        last: true,
+    };
+    LeafSlice {
+        header,
+        leaves: vec![(COLLECTION, leaves)],
+    }
+}
+
+fn order(n: i32) -> RawDocumentBuf {
+    rawdoc! { "_id": n, "customer": n.wrapping_mul(1_103_515_245) >> 12, "lines": [{ "count": n % 7 }], "state": "paid" }
+}
+
+fn orders(count: i32) -> LeafSlice {
+    let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+    window
+        .push((0..count).flat_map(|n| order(n).into_bytes()).collect())
+        .unwrap();
+    writer.add(&window.take_all());
+    let finished = writer.finish();
+    slice(finished.leaves, count as usize)
+}
+
+fn received(bytes: Bytes) -> Result<Verified, SliceFault> {
+    LeafSlice::open(bytes)?.verify(|raw| BlockId::from_slice(&checksum(raw).to_le_bytes().repeat(4)).unwrap())
+}
+
+#[test]
+fn leaves_are_stored_as_they_came_and_smaller_than_compressed_whole() {
+    let slice = orders(20_000);
+    let verified = received(slice.seal().unwrap()).unwrap();
+    assert!(
+        verified
+            .blocks
+            .iter()
+            .map(|(_, stored)| stored)
+            .eq(slice.all().map(|leaf| &leaf.stored))
+    );
+    let (_, listed) = list::decode(&verified.list.payload().unwrap()).unwrap().remove(0);
+    assert_eq!(
+        listed.iter().position(|leaf| !leaf.entry.sealed),
+        Some(listed.len() - 1)
+    );
+    let all = slice.all().flat_map(|leaf| documents(leaf).unwrap());
+    assert!(all.eq((0..20_000).map(|n| order(n).into_bytes())));
+    for (_, stored) in verified.blocks {
+        assert!(stored.len() < stored::pack(&stored::unpack(&stored).unwrap()).len());
+    }
+}
+
+#[test]
+fn no_changed_or_missing_byte_gives_other_blocks() {
+    let bytes = orders(50).seal().unwrap();
+    let intact = received(bytes.clone()).unwrap().list.checksum();
+    for at in 0..bytes.len() {
+        let mut changed = bytes.to_vec();
+        changed[at] ^= 1 << (at % 8);
+        assert!(
+            received(changed.into())
+                .ok()
+                .is_none_or(|verified| verified.list.checksum() == intact),
+            "{at}"
+        );
+        assert!(received(bytes.slice(..at)).is_err());
+    }
+}
+
+#[test]
+fn leaves_that_no_tree_could_have_are_refused() {
+    let refused = |slice: LeafSlice, why: &str| {
+        let fault = received(slice.seal().unwrap()).unwrap_err().to_string();
+        assert!(fault.contains(why), "{fault}");
+    };
+    let one_leaf = |records: Vec<(i32, Vec<u8>)>| {
+        let mut leaf = NodeBuffer::new(0);
+        for (id, document) in &records {
+            leaf.document(
+                DocumentKey::of_document(order(*id).as_bytes()).unwrap().as_bytes(),
+                document,
+            );
+        }
+        let raw = leaf.finish();
+        slice(
+            vec![PackedLeaf {
+                stored: stored::pack(&raw),
+                checksum: checksum(&raw),
+            }],
+            records.len(),
+        )
+    };
+    let record = |n| (n, order(n).into_bytes());
+    refused(one_leaf(vec![record(2), record(1)]), "no sorted leaf");
+    refused(one_leaf(vec![(1, record(2).1)]), "key of another");
+    refused(one_leaf(vec![(1, record(1).1[..20].to_vec())]), "BSON");
+    refused(one_leaf((0..5000).map(record).collect()), "beyond its boundary");
+    refused(slice(Vec::new(), 1), "number of documents");
+    let bomb = PackedLeaf {
+        stored: (40u32 << 20).to_le_bytes().to_vec().into(),
+        checksum: 0,
+    };
+    refused(slice(vec![bomb; 9], 9), "too large");
+    let mut foreign = orders(1);
+    foreign.header.collection = CollectionUuid([8; 16]);
+    refused(foreign, "another collection");
+}
