@@ -22,8 +22,8 @@ use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError, uuid};
 
-/// The first batch may be as large as the later ones, so that most ranges need only one round trip.
-const FIRST_BATCH: i32 = 100_000;
+/// A range is read in up to twenty batches with pauses between them, so that no write waits behind a long read.
+const BATCH: i32 = limits::COMPARED_RANGE_DOCUMENTS as i32 / 20;
 
 /// No older cluster time is read, in seconds: a server has to fetch old versions of documents from its disk.
 const OLDEST_S: u32 = 60;
@@ -264,7 +264,7 @@ fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceEr
     // One document more than the limit shows the service that the range is too large.
     let limit = limits::COMPARED_RANGE_MAX_DOCUMENTS as i64 + 1;
     let mut command = rawdoc! {
-        "find": uuid(read.collection), "batchSize": FIRST_BATCH, "limit": limit, "readConcern": concern,
+        "find": uuid(read.collection), "batchSize": BATCH, "limit": limit, "readConcern": concern,
     };
     match &read.wanted {
         Wanted::Digest(range) | Wanted::Fingerprints(range) => restrict(&mut command, read.layout, range)?,

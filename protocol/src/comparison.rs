@@ -42,10 +42,8 @@ impl Layout {
         if self == Layout::Views && is_view_of_buckets(document) {
             return 1;
         }
-        let hash = blake3::hash(document);
-        hash.as_bytes()
-            .first_chunk()
-            .map_or(0, |eight| u64::from_le_bytes(*eight))
+        // BLAKE3 is slow for inputs as short as documents, and 64 bits of it would not stop a forger either.
+        twox_hash::XxHash3_64::oneshot(document)
     }
 }
 
