@@ -28,6 +28,19 @@ pub struct CorpusSpec {
     pub scale: f64,
 }
 
+/// What the data are like.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// Six collections of very different documents.
+    Company,
+    /// Orders under random UUIDs, 0.8 GB at scale 1.
+    RandomIds,
+    /// Texts and pictures of 12 MB each, 1 GB at scale 1.
+    HugeDocuments,
+    /// 100 customers in each of 10 000 collections at scale 1.
+    SmallCollections,
+}
+
 /// What was generated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Made {
@@ -88,22 +101,44 @@ const KINDS: [Kind; 6] = [
 
 /// Writes the generated data into the database [`DATABASE`] of the server at `uri`.
 pub async fn fill(uri: &str, spec: CorpusSpec) -> Result<Made> {
+    fill_as(uri, spec, Shape::Company).await
+}
+
+/// The same for data of another shape.
+pub async fn fill_as(uri: &str, spec: CorpusSpec, shape: Shape) -> Result<Made> {
     let client = Client::with_uri_str(uri).await?;
+    let scaled = |count: u64| ((count as f64 * spec.scale) as u64).max(1);
+    let whole = |kind: Kind| (kind.collection.to_owned(), scaled(kind.count), kind);
+    let plain = |collection, count, make| Kind {
+        collection,
+        count,
+        make,
+        indexes: &[],
+    };
+    let collections: Vec<(String, u64, Kind)> = match shape {
+        Shape::Company => KINDS.map(whole).into(),
+        Shape::RandomIds => vec![whole(plain("orders", 1_900_000, order_under_uuid))],
+        Shape::HugeDocuments => [plain("books", 40, book), plain("posters", 40, poster)]
+            .map(whole)
+            .into(),
+        Shape::SmallCollections => (0..scaled(10_000))
+            .map(|n| (format!("tenant{n}"), 100, plain("", 0, customer)))
+            .collect(),
+    };
     let mut made = Made::default();
-    for (number, kind) in KINDS.iter().enumerate() {
-        let count = ((kind.count as f64 * spec.scale) as u64).max(1);
-        // Each kind has its own random numbers, so that a change to one collection does not affect the others.
-        let rng = StdRng::seed_from_u64(spec.seed.wrapping_add(number as u64));
-        made.bytes += fill_one(&client, kind, count, rng).await?;
+    for (number, (name, count, kind)) in (0..).zip(collections) {
+        // Each collection has its own random numbers, so that a change to one does not affect the others.
+        let rng = StdRng::seed_from_u64(spec.seed.wrapping_add(number));
+        made.bytes += fill_one(&client, &name, &kind, count, rng).await?;
         made.documents += count;
         made.collections += 1;
     }
     Ok(made)
 }
 
-async fn fill_one(client: &Client, kind: &Kind, count: u64, mut rng: StdRng) -> Result<u64> {
+async fn fill_one(client: &Client, name: &str, kind: &Kind, count: u64, mut rng: StdRng) -> Result<u64> {
     let database = client.database(DATABASE);
-    let collection = database.collection::<RawDocumentBuf>(kind.collection);
+    let collection = database.collection::<RawDocumentBuf>(name);
     let mut inserts = JoinSet::new();
     let mut total = 0;
     let mut batch: Vec<RawDocumentBuf> = Vec::new();
@@ -128,7 +163,7 @@ async fn fill_one(client: &Client, kind: &Kind, count: u64, mut rng: StdRng) -> 
     for field in kind.indexes {
         let index = doc! { "key": { *field: 1 }, "name": format!("{field}_1") };
         database
-            .run_command(doc! { "createIndexes": kind.collection, "indexes": [index] })
+            .run_command(doc! { "createIndexes": name, "indexes": [index] })
             .await?;
     }
     Ok(total)
@@ -204,6 +239,29 @@ fn order(number: u64, rng: &mut StdRng) -> bson::Document {
     }
 }
 
+fn order_under_uuid(number: u64, rng: &mut StdRng) -> bson::Document {
+    let mut order = order(number, rng);
+    order.insert("_id", bson::Uuid::from_bytes(rng.r#gen()));
+    order
+}
+
+fn book(number: u64, rng: &mut StdRng) -> bson::Document {
+    doc! { "_id": object_id(number, rng), "text": text(rng, 1_850_000) }
+}
+
+fn poster(number: u64, rng: &mut StdRng) -> bson::Document {
+    doc! { "_id": object_id(number, rng), "pixels": pixels(12_000_000, rng) }
+}
+
+fn pixels(count: usize, rng: &mut StdRng) -> Binary {
+    let mut bytes = vec![0; count];
+    rng.fill_bytes(&mut bytes);
+    Binary {
+        subtype: BinarySubtype::Generic,
+        bytes,
+    }
+}
+
 fn event(number: u64, rng: &mut StdRng) -> bson::Document {
     doc! {
         "_id": object_id(number, rng),
@@ -222,12 +280,7 @@ fn article(number: u64, rng: &mut StdRng) -> bson::Document {
 }
 
 fn picture(number: u64, rng: &mut StdRng) -> bson::Document {
-    let mut bytes = vec![0; rng.gen_range(20_000..300_000)];
-    rng.fill_bytes(&mut bytes);
-    let pixels = Binary {
-        subtype: BinarySubtype::Generic,
-        bytes,
-    };
+    let pixels = pixels(rng.gen_range(20_000..300_000), rng);
     doc! { "_id": format!("{}/{number:06}.jpg", term(rng)), "article": rng.gen_range(0..60_000), "pixels": pixels }
 }
 

@@ -295,10 +295,20 @@ impl Headwater {
 
     /// The answer to `GET path` without a key.
     pub async fn get(&self, path: &str) -> Result<String> {
+        self.get_with(path, "").await
+    }
+
+    /// The status, without starting a program for it.
+    pub async fn status_by_http(&self) -> Result<Value> {
+        let key = format!("authorization: Bearer {}\r\n", self.admin_key()?);
+        Ok(serde_json::from_str(&self.get_with("/api/v1/status", &key).await?)?)
+    }
+
+    async fn get_with(&self, path: &str, headers: &str) -> Result<String> {
         let service = self.service();
         let address = service.strip_prefix("http://").context("no address")?;
         let mut stream = TcpStream::connect(address).await?;
-        let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n{headers}connection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;

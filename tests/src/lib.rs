@@ -48,6 +48,7 @@ pub mod slow_link;
 pub mod three_daemons;
 pub mod until;
 pub mod upgrade;
+pub mod usage;
 pub mod verification;
 pub mod webhook;
 pub mod wire;

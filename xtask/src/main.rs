@@ -76,8 +76,11 @@ enum Chore {
         /// Only these fixtures.
         names: Vec<String>,
     },
-    /// Measures the main path on a generated data set, then as `past-cost` does, and prints two tables.
+    /// Measures the main path on a generated data set, then as `past-cost` does, and prints tables.
     Bench {
+        /// Only these parts. `sync` is the initial sync; the four after it repeat that with a slow source and with other data.
+        #[arg(long, value_delimiter = ',', value_parser = BENCH_PARTS)]
+        only: Vec<String>,
         /// Size of the data set; 1 is about 3 GB.
         #[arg(default_value_t = 1.0)]
         scale: f64,
@@ -250,7 +253,7 @@ fn main() -> Result<()> {
         Chore::Console(chore) => console::run(chore),
         Chore::Screenshots => console::screenshots(),
         Chore::Demo => demo::run(),
-        Chore::Bench { scale, dev } => bench(scale, dev),
+        Chore::Bench { scale, only, dev } => bench(scale, &only, dev),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),
         Chore::Failover { runs, gigabytes, dev } => measured_for("failover", runs, &gigabytes, dev),
         Chore::ManyDeployments {
@@ -321,13 +324,27 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("debug", "simulation", &arguments).run()
 }
 
-fn bench(scale: f64, dev: bool) -> Result<()> {
-    measured("bench", &[&scale.to_string()], dev)?;
-    measured("past_cost", &[&scale.to_string()], dev)
+const BENCH_PARTS: [&str; 8] = [
+    "sync",
+    "limited",
+    "uuids",
+    "huge",
+    "small",
+    "snapshots",
+    "catch-up",
+    "restore",
+];
+
+fn bench(scale: f64, only: &[String], dev: bool) -> Result<()> {
+    measured_for("bench", scale, only, dev)?;
+    if only.is_empty() {
+        measured("past_cost", &[&scale.to_string()], dev)?;
+    }
+    Ok(())
 }
 
 /// Runs a program that measures, whose first argument is a number and whose other arguments are what to measure.
-fn measured_for<T: ToString>(name: &str, number: usize, what: &[T], dev: bool) -> Result<()> {
+fn measured_for<T: ToString>(name: &str, number: impl ToString, what: &[T], dev: bool) -> Result<()> {
     let arguments: Vec<String> = std::iter::once(number.to_string())
         .chain(what.iter().map(ToString::to_string))
         .collect();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use futures::{StreamExt, TryStreamExt, stream};
+use headwater_tests::usage::processor_seconds;
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -98,20 +99,12 @@ async fn connections(source: &ReplicaSet) -> Result<i32> {
 
 /// Watches a process, and returns its three cells of the table.
 async fn usage(process: u32, seconds: u32) -> Result<String> {
-    let before = processor_ticks(process)?;
+    let before = processor_seconds(process)?;
     sleep(Duration::from_secs(seconds.into())).await;
-    let percent = (processor_ticks(process)? - before) / f64::from(seconds);
+    let percent = 100.0 * (processor_seconds(process)? - before) / f64::from(seconds);
     let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
     let resident = status.split_whitespace().skip_while(|field| *field != "VmRSS:").nth(1);
     let kib: u64 = resident.context("no VmRSS")?.parse()?;
     let files = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();
     Ok(format!("{} MiB | {percent:.1} % | {files}", kib / 1024))
-}
-
-/// Hundredths of a second in user and kernel mode: fields 14 and 15 of proc_pid_stat(5).
-fn processor_ticks(process: u32) -> Result<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, after_name) = stat.rsplit_once(')').context("no name of the process")?;
-    let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
-    Ok(ticks.sum::<Result<f64, _>>()?)
 }

@@ -2,20 +2,23 @@
 //!
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
+mod initial_sync;
 mod plain_dump;
-mod usage;
+mod report;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, RawDocumentBuf, doc};
 use futures::{StreamExt, TryStreamExt};
 use headwater_model::Ts;
-use headwater_tests::corpus::{self, CorpusSpec};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents};
+use headwater_tests::corpus::{self, CorpusSpec, Shape};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents, usage};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
+
+use crate::report::{gb, memory, now, row, ts, until_status};
 
 const VERSION: &str = "6.0.5";
 /// The cache of a realistic server; tests use smaller ones.
@@ -27,129 +30,84 @@ async fn main() -> Result<()> {
         .nth(1)
         .map_or(Ok(1.0), |text| text.parse())
         .context("a scale, such as 0.1")?;
+    let only: Vec<String> = std::env::args().skip(2).collect();
+    let wanted = |part: &str| only.is_empty() || only.iter().any(|one| one == part);
+    if ["sync", "limited", "snapshots", "catch-up", "restore"]
+        .into_iter()
+        .any(wanted)
+    {
+        main_path(scale, wanted).await?;
+    }
+    for (part, shape) in [
+        ("uuids", Shape::RandomIds),
+        ("huge", Shape::HugeDocuments),
+        ("small", Shape::SmallCollections),
+    ] {
+        if wanted(part) {
+            let env = TestEnvironment::new().await?;
+            initial_sync::measure(&env, &filled(&env, shape, scale).await?).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A server with generated data.
+async fn filled(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
+    let mut spec = ReplicaSetSpec::single(VERSION)
+        .not_replayable()
+        .oplog_mib(4096)
+        .cache_mib(CACHE_MIB);
+    if shape == Shape::SmallCollections {
+        // The server would exceed the limit of open files: it closes them only after a checkpoint.
+        spec.mongod.arguments.extend(["--syncdelay", "5"].map(str::to_owned));
+    }
+    let source = env.replica_set(spec).await?;
+    let made = corpus::fill_as(&source.uri(), CorpusSpec { seed: 1, scale }, shape).await?;
+    let (collections, documents, gb) = (made.collections, made.documents, gb(made.bytes));
+    println!("\n| {shape:?} | {collections} collections, {documents} documents, {gb:.2} GB of BSON |\n|---|---|");
+    Ok(source)
+}
+
+async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(
-            ReplicaSetSpec::single(VERSION)
-                .not_replayable()
-                .oplog_mib(4096)
-                .cache_mib(CACHE_MIB),
-        )
-        .await?;
-    let made = corpus::fill(&source.uri(), CorpusSpec { seed: 1, scale }).await?;
-    println!("| what | figure |\n|---|---|");
-    row(
-        "corpus",
-        format!("{} documents, {:.2} GB of BSON", made.documents, gb(made.bytes)),
-    );
+    let source = filled(&env, Shape::Company, scale).await?;
+    if wanted("limited") {
+        row("**source**", "limited to a quarter of the time".to_owned());
+        initial_sync::measure_limited(&env, &source).await?;
+        row("**source**", "not limited".to_owned());
+    }
+    let mut headwater = initial_sync::measure(&env, &source).await?;
+    if wanted("snapshots") {
+        snapshots(&source, &headwater).await?;
+        lag(&source, &headwater).await?;
+    }
+    if wanted("catch-up") {
+        catch_up(&source, &mut headwater, scale).await?;
+    }
+    if wanted("restore") {
+        plain_copy(&env, &source).await?;
+        restore(&env, &source, &mut headwater).await?;
+    }
+    memory(&mut headwater, "peak of the run")
+}
 
-    let dump = baseline(&env, &source).await?;
-    let mut headwater = env.headwater()?;
-    initial_sync(&mut headwater, &source, &dump).await?;
-    memory(&mut headwater, "peak of the sync")?;
-
+async fn snapshots(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
     let mut random = StdRng::seed_from_u64(7);
     for percent in [0, 1, 10] {
-        let changed = change(&source, percent, &mut random).await?;
-        until_stored(&headwater, source.mark("changed").await?).await?;
+        let changed = change(source, percent, &mut random).await?;
+        until_stored(headwater, source.mark("changed").await?).await?;
         snapshot(
-            &headwater,
+            headwater,
             &format!("{percent} % of documents changed at random"),
             changed,
         )
         .await?;
     }
     for percent in [1, 10] {
-        let added = append(&source, percent, &mut random).await?;
-        until_stored(&headwater, source.mark("appended").await?).await?;
-        snapshot(&headwater, &format!("{percent} % of documents appended"), added).await?;
+        let added = append(source, percent, &mut random).await?;
+        until_stored(headwater, source.mark("appended").await?).await?;
+        snapshot(headwater, &format!("{percent} % of documents appended"), added).await?;
     }
-    lag(&source, &headwater).await?;
-    catch_up(&source, &mut headwater, scale).await?;
-    plain_copy(&env, &source).await?;
-    restore(&env, &source, &headwater).await?;
-    memory(&mut headwater, "peak of the run")
-}
-
-/// What a plain dump takes.
-struct Baseline {
-    seconds: f64,
-    processor_seconds: f64,
-    bytes: u64,
-}
-
-async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Baseline> {
-    let database = source.client().database(corpus::DATABASE);
-    // Otherwise the first reader would compete with the server's checkpoint of the generated data.
-    source
-        .client()
-        .database("admin")
-        .run_command(doc! { "fsync": 1 })
-        .await?;
-    let began = now();
-    plain_dump::scan(&database, None).await?;
-    let scan = began.elapsed().as_secs_f64();
-    row("bare scan of the source by four cursors", format!("{scan:.1} s"));
-    let (began, used) = (now(), usage::processor_seconds("self")?);
-    let bytes = plain_dump::dump(&database, env.path()).await?;
-    let (seconds, processor_seconds) = (began.elapsed().as_secs_f64(), usage::processor_seconds("self")? - used);
-    row(
-        "plain dump",
-        format!(
-            "{seconds:.1} s = {:.2} × the scan, {processor_seconds:.1} s of processor time, {:.2} GB",
-            seconds / scan,
-            gb(bytes)
-        ),
-    );
-    Ok(Baseline {
-        seconds,
-        processor_seconds,
-        bytes,
-    })
-}
-
-async fn initial_sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -> Result<()> {
-    headwater.start_daemon().await?;
-    headwater.start_agent().await?;
-    let (store, mut peak, began) = (headwater.node_folder().join("store"), 0, now());
-    let sync = async {
-        headwater
-            .json(&["deployment", "add", "bench", "--uri", &source.uri()])
-            .await?;
-        headwater
-            .until("the transfer", &["status"], |status| phase_past(status, "transferring"))
-            .await?;
-        against("transfer", began.elapsed().as_secs_f64(), "s", dump.seconds);
-        headwater
-            .until("the first restorable point", &["status"], complete)
-            .await
-    };
-    tokio::select! {
-        ended = sync => ended?,
-        never = usage::watch_peak(&store, &mut peak) => match never {},
-    }
-    against(
-        "until the first restorable point",
-        began.elapsed().as_secs_f64(),
-        "s",
-        dump.seconds,
-    );
-    for (role, id) in [("daemon", headwater.daemon()?.id()), ("agent", headwater.agent()?.id())] {
-        against(
-            &format!("processor time of the {role}"),
-            usage::processor_seconds(id)?,
-            "s",
-            dump.processor_seconds,
-        );
-    }
-    headwater.json(&["snapshot", "take", "bench", "--wait"]).await?;
-    against("greatest size of the store", gb(peak), "GB", gb(dump.bytes));
-    against(
-        "size of the store afterwards",
-        gb(usage::stored_bytes(&store)),
-        "GB",
-        gb(dump.bytes),
-    );
     Ok(())
 }
 
@@ -193,6 +151,8 @@ async fn append(source: &ReplicaSet, percent: u64, random: &mut StdRng) -> Resul
 
 /// Small documents are inserted while the daemon is down. Measures how long agent and daemon take to catch up.
 async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) -> Result<()> {
+    let before = source.mark("before the outage").await?;
+    until_stored(headwater, before).await?;
     headwater.daemon()?.kill()?;
     let collection = source.client().database("bench").collection("small");
     let entries = (2_000_000.0 * scale) as u64;
@@ -205,20 +165,25 @@ async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) ->
     let end = source.mark("end of the outage").await?;
     let began = now();
     headwater.start_daemon().await?;
-    until_stored(headwater, end).await?;
-    let stored = began.elapsed().as_secs_f64();
-    headwater
-        .until("the last entry in the head", &["status"], |s| {
-            (ts(s.pointer("/replica_sets/0/applied")?)? >= end).then_some(())
-        })
-        .await?;
+    // The agent tries again only once a second.
+    let first = until_status(headwater, |set| ts(&set["restorable"]["to"]).filter(|to| *to > before)).await?;
+    let resumed = began.elapsed().as_secs_f64();
+    until_status(headwater, |set| (ts(&set["applied"])? >= end).then_some(())).await?;
     let applied = began.elapsed().as_secs_f64();
     row(
         "catching up after an outage of the daemon, its start included",
         format!(
-            "{entries} entries, shipped after {stored:.1} s, applied after {applied:.1} s: {:.0} entries/s",
+            "{entries} entries, the first stored after {resumed:.1} s, applied after {applied:.1} s: {:.0} entries/s",
             entries as f64 / applied
         ),
+    );
+    let oplog = source.client().database("local").collection::<Document>("oplog.rs");
+    let later = oplog
+        .count_documents(doc! { "ts": { "$gt": bson::Timestamp::from(first) } })
+        .await?;
+    row(
+        "the same from then on",
+        format!("{:.0} entries/s", later as f64 / (applied - resumed)),
     );
     Ok(())
 }
@@ -265,26 +230,6 @@ async fn plain_copy(env: &TestEnvironment, source: &ReplicaSet) -> Result<()> {
         format!("{took:.1} s, {:.0} MB/s", bytes as f64 / 1e6 / took),
     );
     Ok(())
-}
-
-#[expect(clippy::disallowed_methods, reason = "this program measures real time")]
-fn now() -> Instant {
-    Instant::now()
-}
-
-fn row(what: &str, figure: String) {
-    println!("| {what} | {figure} |");
-}
-
-fn gb(bytes: u64) -> f64 {
-    bytes as f64 / 1e9
-}
-
-fn against(what: &str, measured: f64, unit: &str, of_dump: f64) {
-    row(
-        &format!("initial sync, {what}"),
-        format!("{measured:.2} {unit} = {:.2} × the plain dump", measured / of_dump),
-    );
 }
 
 async fn user_databases(source: &ReplicaSet) -> Result<Vec<String>> {
@@ -375,12 +320,14 @@ async fn lag(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
     Ok(())
 }
 
-async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
+async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
     let target = env
         .replica_set(ReplicaSetSpec::single(VERSION).not_replayable().cache_mib(CACHE_MIB))
         .await?;
+    let daemon = headwater.daemon()?.id();
+    let (used, served) = (usage::processor_seconds(daemon)?, usage::server_seconds(&target)?);
     let began = now();
     let done = headwater
         .run([
@@ -395,11 +342,15 @@ async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &Headwat
         .await?;
     ensure!(done.code == 0, "the restore failed:\n{}\n{}", done.stdout, done.stderr);
     let took = began.elapsed();
+    let (used, served) = (
+        usage::processor_seconds(daemon)? - used,
+        usage::server_seconds(&target)? - served,
+    );
     let bytes = data_bytes(&target).await?;
     row(
         "restore to a server, indexes included",
         format!(
-            "{:.1} s, {:.0} MB/s",
+            "{:.1} s, {:.0} MB/s; processor time: {served:.1} s of the target, {used:.1} s of the daemon",
             took.as_secs_f64(),
             bytes as f64 / 1e6 / took.as_secs_f64()
         ),
@@ -411,43 +362,10 @@ async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &Headwat
     Ok(())
 }
 
-fn memory(headwater: &mut Headwater, of: &str) -> Result<()> {
-    for (role, id) in [("daemon", headwater.daemon()?.id()), ("agent", headwater.agent()?.id())] {
-        let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        row(
-            &format!("memory of the {role}, {of}"),
-            peak.unwrap_or("unknown").trim().to_owned(),
-        );
-    }
-    Ok(())
-}
-
-fn phase_past(status: &Value, phase: &str) -> Option<()> {
-    let now = status.pointer("/replica_sets/0/phase")?.as_str()?;
-    (now != "starting" && now != phase).then_some(())
-}
-
-fn complete(status: &Value) -> Option<()> {
-    let set = status.pointer("/replica_sets/0")?;
-    (set.get("phase")?.as_str()? == "complete" && !set.get("restorable")?.is_null()).then_some(())
-}
-
 fn stored(status: &Value) -> Option<Ts> {
     ts(status.pointer("/replica_sets/0/restorable/to")?)
 }
 
-fn ts(value: &Value) -> Option<Ts> {
-    Some(Ts::new(
-        u32::try_from(value.get("t")?.as_u64()?).ok()?,
-        u32::try_from(value.get("i")?.as_u64()?).ok()?,
-    ))
-}
-
-async fn until_stored(headwater: &Headwater, ts: Ts) -> Result<()> {
-    headwater
-        .until("the last entry in the oplog store", &["status"], |s| {
-            (stored(s)? >= ts).then_some(())
-        })
-        .await
+async fn until_stored(headwater: &Headwater, at: Ts) -> Result<()> {
+    until_status(headwater, |set| (ts(&set["restorable"]["to"])? >= at).then_some(())).await
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::ReplicaSet;
+
 /// The seconds that a process has spent in user and kernel mode.
 pub fn processor_seconds(process: impl std::fmt::Display) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
@@ -13,6 +15,11 @@ pub fn processor_seconds(process: impl std::fmt::Display) -> Result<f64> {
     // Fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
     let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
     Ok(ticks.sum::<Result<f64, _>>()? / 100.0)
+}
+
+/// The same for the server of a replica set with one member.
+pub fn server_seconds(set: &ReplicaSet) -> Result<f64> {
+    processor_seconds(set.member(0).process().context("the server does not run")?.id())
 }
 
 /// The bytes of all files below a folder. Files that disappear meanwhile count as empty.
