@@ -164,7 +164,8 @@ async fn many_large_missing_documents_are_fetched_and_fetched_again_after_kills(
         .await?;
     let large: Collection<Document> = source.client().database("holes").collection("large");
     for n in 0..HOLES {
-        large.insert_one(doc! { "_id": format!("kept {n}") }).await?;
+        // Slices are sorted, and a daemon refuses an empty one. So a document that stays comes before each that is removed.
+        large.insert_one(doc! { "_id": f64::from(n) - 0.5 }).await?;
         let text = format!("{n} is large ").repeat(300_000);
         large.insert_one(doc! { "_id": n, "hole": true, "text": text }).await?;
     }
