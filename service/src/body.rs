@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use headwater_model::limits;
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::body_budget::{BodyBudget, BodyPermit};
@@ -27,20 +27,42 @@ const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
 /// Frames in memory at once, over all connections. Further ones wait before their bodies are read.
 const FRAMES_AT_ONCE: usize = 16;
+/// Of these, so many are kept for the oplog, which must not wait behind initial syncs: its source discards old entries.
+const FRAMES_FOR_OPLOG: usize = 4;
 
 /// Limits the frames in memory; shared by all workers of a process.
-pub(crate) struct FrameBudget(Arc<Semaphore>);
+pub(crate) struct FrameBudget {
+    all: Arc<Semaphore>,
+    documents: Arc<Semaphore>,
+}
+
+/// The permits of one frame.
+type FramePlace = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 impl Default for FrameBudget {
     fn default() -> Self {
-        FrameBudget(Arc::new(Semaphore::new(FRAMES_AT_ONCE)))
+        FrameBudget {
+            all: Arc::new(Semaphore::new(FRAMES_AT_ONCE)),
+            documents: Arc::new(Semaphore::new(FRAMES_AT_ONCE - FRAMES_FOR_OPLOG)),
+        }
+    }
+}
+
+impl FrameBudget {
+    /// Waits until a frame for this path may be read.
+    async fn place(&self, path: &str) -> Result<FramePlace, AcquireError> {
+        let of_documents = match path.ends_with("/oplog") {
+            true => None,
+            false => Some(self.documents.clone().acquire_owned().await?),
+        };
+        Ok((of_documents, self.all.clone().acquire_owned().await?))
     }
 }
 
 /// A received frame with its permit: drop it once the frame is processed.
 pub(crate) struct FrameBody {
     pub(crate) bytes: Bytes,
-    pub(crate) _place: OwnedSemaphorePermit,
+    pub(crate) _place: FramePlace,
 }
 
 /// Reads a frame.
@@ -50,8 +72,7 @@ pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<Fr
     let places = req
         .app_data::<web::Data<FrameBudget>>()
         .ok_or_else(ApiError::not_wired)?;
-    let _place = places.0.clone().acquire_owned().await;
-    let _place = _place.map_err(|_| ApiError::not_wired())?;
+    let _place = places.place(req.path()).await.map_err(|_| ApiError::not_wired())?;
     let bytes = read(payload, declared, limits::FRAME_MAX_BYTES).await?;
     Ok(FrameBody { bytes, _place })
 }
@@ -133,7 +154,7 @@ where
 #[cfg(test)]
 mod tests {
     use actix_web::ResponseError;
-    use futures::stream;
+    use futures::{FutureExt, stream};
 
     use super::*;
 
@@ -145,6 +166,19 @@ mod tests {
 
     fn status(result: Result<Bytes, ApiError>) -> u16 {
         result.err().map_or(200, |fault| fault.status_code().as_u16())
+    }
+
+    #[test]
+    fn initial_syncs_leave_places_for_the_oplog() {
+        let budget = FrameBudget::default();
+        let take_all = |path| std::iter::from_fn(|| budget.place(path).now_or_never()).collect::<Vec<_>>();
+        let (slices, oplog) = (
+            take_all("/agent/v1/oplog/oplog/sync/slice"),
+            take_all("/agent/v1/a/b/oplog"),
+        );
+        assert_eq!((slices.len(), oplog.len()), (12, 4));
+        drop((slices, oplog));
+        assert_eq!(take_all("/agent/v1/a/b/oplog").len(), 16);
     }
 
     #[tokio::test]
