@@ -34,10 +34,10 @@ mod tests {
 
     #[test]
     fn a_low_limit_of_files_is_named_with_the_need_and_the_cure() {
-        assert_eq!(lack_of_files(64, 1024), None);
+        assert_eq!(lack_of_files(48, 1024), None);
         let warning = lack_of_files(1000, 4096).unwrap();
         assert!(
-            warning.contains("need 12256") && warning.contains("LimitNOFILE"),
+            warning.contains("need 12448") && warning.contains("LimitNOFILE"),
             "{warning}"
         );
     }

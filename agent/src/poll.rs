@@ -22,6 +22,9 @@ const SOURCE_WITHIN: Duration = Duration::from_secs(2);
 /// A report without an answer is replaced by a new one after this time, because the service takes it for the present state.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
+/// A stream counts as idle only this long after its last order, since the next range of a comparison may take a moment.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
 /// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
 async fn record_source_position(ctx: &StreamContext) {
     // A secondary may lag. The primary has the newest entry, and knows best what a majority has.
@@ -61,6 +64,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 }
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
+    let mut ordered: Option<Instant> = None;
     loop {
         record_source_position(ctx).await;
         let state = ctx.status.snapshot();
@@ -89,9 +93,10 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
-        let is_idle =
-            reply.fetch.is_empty() && reply.compare.is_none() && reply.balancer.is_none() && reply.noop.is_none();
-        let pause = match is_idle {
+        if !reply.fetch.is_empty() || reply.compare.is_some() || reply.balancer.is_some() || reply.noop.is_some() {
+            ordered = Some(asked);
+        }
+        let pause = match ordered.is_none_or(|at| at.elapsed() > IDLE_AFTER) {
             true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every),
             false => ctx.settings.poll_every,
         };

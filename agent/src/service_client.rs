@@ -51,7 +51,7 @@ pub struct Service {
     key: Arc<str>,
     host: Host,
     /// The permits of each [`Queue`].
-    permits: Arc<[Semaphore; 4]>,
+    permits: Arc<[Semaphore; 5]>,
     streams: Arc<AtomicUsize>,
 }
 
@@ -60,6 +60,8 @@ pub struct Service {
 #[derive(Clone, Copy)]
 enum Queue {
     Orders,
+    /// Apart from reports, since opening a stream reads the store, which may be slow.
+    Opens,
     Reports,
     Oplog,
     Documents,
@@ -173,8 +175,7 @@ impl Service {
 
     /// `POST …/open`.
     pub async fn open(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<OpenReply, Refusal> {
-        self.call(Queue::Reports, &path(set, "open"), JSON, json(request)?)
-            .await
+        self.call(Queue::Opens, &path(set, "open"), JSON, json(request)?).await
     }
 
     /// `POST …/sync/begin`.

@@ -152,9 +152,10 @@ pub const OPEN_FILES_CURE: &str =
 /// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
 /// for an initial sync.
 pub const FILES_PER_STREAM: u64 = 12;
-/// The other files of an agent: three times [`SERVICE_CALLS_AT_ONCE`], and a reserve.
-pub const AGENT_OWN_FILES: u64 = 256;
-/// Calls of one kind (reports, oplog, documents) that an agent makes at once, each on a connection. That is four times
+/// The other files of an agent: [`SERVICE_CALLS_AT_ONCE`] for each of four kinds of call, for the idle connections to each
+/// of two other daemons, and as a reserve.
+pub const AGENT_OWN_FILES: u64 = 448;
+/// Calls of one kind (opens, reports, oplog, documents) that an agent makes at once, each on a connection. That is four times
 /// the frames that a daemon reads at once, and leaves most of its 1024 connections to others.
 pub const SERVICE_CALLS_AT_ONCE: usize = 64;
 /// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
