@@ -63,6 +63,9 @@ const FETCHED_WAITING_BYTES: usize = 64 * limits::MIB;
 /// How long an unknown field of `collMod` is reported: until the daily comparison has copied the options from the source.
 const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
 
+/// The name of the trouble that changes met no document.
+const MISSING: &str = "oplog";
+
 /// The answer to a fetch, or a piece of it.
 #[derive(Clone, Debug)]
 pub struct FetchedDocuments {
@@ -80,6 +83,8 @@ struct Inner {
     applied: Option<Optime>,
     memtable_bytes: usize,
     trouble: BTreeMap<&'static str, (Instant, String)>,
+    /// When changes last met no document.
+    missing_ms: i64,
     wanted: BTreeMap<u64, FetchRequest>,
     arrived: Vec<FetchedDocuments>,
     arrived_bytes: usize,
@@ -189,6 +194,20 @@ impl LiveStatus {
                 entry.or_insert_with(|| (Instant::now(), String::new())).1 = text;
             }
             None => drop(inner.trouble.remove(child)),
+        }
+    }
+
+    /// Records the trouble that changes met no document.
+    pub fn set_missing(&self, text: String, now_ms: i64) {
+        self.lock().missing_ms = now_ms;
+        self.set_trouble(MISSING, Some(text));
+    }
+
+    /// Ends that trouble, unless it came again after this time.
+    pub fn clear_missing(&self, until_ms: i64) {
+        let mut inner = self.lock();
+        if inner.missing_ms <= until_ms {
+            inner.trouble.remove(MISSING);
         }
     }
 
@@ -337,6 +356,17 @@ mod tests {
         assert_ne!(theirs, ours);
         assert!(present.answer(theirs, fetched(5), false));
         assert!(matches!(present.take_arrived(), (pieces, false) if pieces.is_empty()));
+    }
+
+    #[test]
+    fn a_comparison_ends_only_the_trouble_from_before_its_start() {
+        let board = LiveStatus::default();
+        board.set_missing("first".to_owned(), 10);
+        board.set_missing("second".to_owned(), 30);
+        board.clear_missing(20);
+        assert!(board.trouble().unwrap().1.contains("second"));
+        board.clear_missing(40);
+        assert_eq!(board.trouble(), None);
     }
 
     #[test]

@@ -207,7 +207,7 @@ impl OplogApplyWork {
                 self.recovery_image_at.ts,
                 &format!("{} changes met no document", missing.len()),
             );
-            self.set.live_status.set_trouble("oplog", Some(text));
+            self.set.live_status.set_missing(text, self.set.ctx.host.clock.now_ms());
         }
     }
 
@@ -255,7 +255,7 @@ impl OplogApplyWork {
         (self.recovery_image_at, self.recovery_image_ms) = (written.image.at, now_ms);
         self.has_repairs_until = written.image.at;
         self.head.take_missing();
-        self.set.live_status.set_trouble("oplog", None);
+        self.set.live_status.clear_missing(i64::MAX);
         // The comparison may have stopped waiting.
         let _ = request.answer.send(written.image.at.ts);
         Ok(())

@@ -107,7 +107,7 @@ impl Run {
             }
             if full && !comparer.position.has_differences {
                 // This trouble asks for a full comparison, so one that finds nothing to repair ends it too.
-                self.set.live_status.set_trouble("oplog", None);
+                self.set.live_status.clear_missing(comparer.position.begun_ms);
             }
             comparer.position = end_of_cycle(&comparer.position);
         }
