@@ -3,7 +3,7 @@
 use std::ffi::CStr;
 
 use bson::RawDocument;
-use crc::{CRC_32_ISCSI, Crc};
+use crc_fast::{CrcAlgorithm, Digest};
 use headwater_oplog::{raw, validate};
 
 use crate::error::{Code, Error, Result};
@@ -16,7 +16,7 @@ const CHECKSUM_PRESENT: u32 = 1;
 const MORE_TO_COME: u32 = 2;
 /// The flags that a receiver must understand.
 const REQUIRED_FLAGS: u32 = 0xFFFF;
-static CRC_32C: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
+const CRC_32C: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
 
 /// The begin of every message.
 pub struct Header(pub [u8; HEADER_BYTES]);
@@ -72,10 +72,10 @@ impl Header {
         }
         if flags & CHECKSUM_PRESENT != 0 {
             let (covered, checksum) = body.split_at(body.len() - 4);
-            let mut digest = CRC_32C.digest();
+            let mut digest = Digest::new(CRC_32C);
             digest.update(&self.0);
             digest.update(covered);
-            if digest.finalize() != number(checksum)? {
+            if (digest.finalize() as u32) != number(checksum)? {
                 return Err(malformed("has a wrong checksum"));
             }
             sections = after(covered, 4)?;
@@ -142,7 +142,7 @@ mod tests {
             assert!(header.request(&message[HEADER_BYTES..end]).is_err(), "{end}");
         }
         message[HEADER_BYTES] = (CHECKSUM_PRESENT | MORE_TO_COME) as u8;
-        message.extend(CRC_32C.checksum(&message).to_le_bytes());
+        message.extend(crc_fast::crc32_iscsi(&message).to_le_bytes());
         let body = &message[HEADER_BYTES..];
         let request = header.request(body).unwrap();
         assert_eq!(

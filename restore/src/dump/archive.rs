@@ -7,7 +7,7 @@
 //! - The checksum is CRC-64/XZ over all documents of a namespace.
 //! - mongorestore refuses documents over 16 MiB, unknown fields in headers, and a namespace without its end.
 
-use crc::{CRC_64_XZ, Crc, Table};
+use crc_fast::CrcAlgorithm;
 use headwater_model::Namespace;
 
 use crate::naming::{BUCKETS, Item, Kind};
@@ -20,7 +20,7 @@ pub(super) const TERMINATOR: [u8; 4] = [0xff; 4];
 pub(super) const FORMAT: &str = "0.1";
 
 /// The checksum over all document bytes of a namespace.
-pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
+pub(super) const CRC: CrcAlgorithm = CrcAlgorithm::Crc64Xz;
 
 /// The type of a namespace in the prelude.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

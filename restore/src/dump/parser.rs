@@ -74,7 +74,7 @@ enum State {
 }
 
 struct Progress {
-    crc: crc::Digest<'static, u64, crc::Table<16>>,
+    crc: crc_fast::Digest,
     ended: bool,
 }
 
@@ -267,7 +267,7 @@ impl ArchiveParser {
             return Err(self.malformed("the list of namespaces is too long"));
         }
         self.entries.push(Progress {
-            crc: CRC.digest(),
+            crc: crc_fast::Digest::new(CRC),
             ended: false,
         });
         Ok(entry)
@@ -285,7 +285,7 @@ impl ArchiveParser {
             (RawBsonRef::Boolean(false), RawBsonRef::Int64(_)) => Ok(State::Segment(n)),
             (RawBsonRef::Boolean(true), RawBsonRef::Int64(crc)) => {
                 let progress = &mut self.entries[n];
-                if progress.crc.clone().finalize() as i64 != crc {
+                if progress.crc.finalize() as i64 != crc {
                     return Err(ArchiveFault::Checksum { namespace: name });
                 }
                 progress.ended = true;

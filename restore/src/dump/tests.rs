@@ -124,7 +124,7 @@ const GOLDEN_CRC: u64 = 0xf3ea_6143_6a44_59fe;
 
 #[test]
 fn the_checksum_is_crc_64_xz() {
-    assert_eq!(archive::CRC.checksum(b"123456789"), 0x995d_c9bb_df19_39fa);
+    assert_eq!(crc_fast::checksum(archive::CRC, b"123456789"), 0x995d_c9bb_df19_39fa);
 }
 
 #[test]

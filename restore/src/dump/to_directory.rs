@@ -33,6 +33,8 @@ pub struct ArchiveToDirectory {
     parser: ArchiveParser,
     writer: DirectoryWriter,
     entries: Vec<Entry>,
+    /// Consecutive documents of one entry in the present chunk. Finding the file costs more than copying a document.
+    run: (usize, Vec<u8>),
     done: Extracted,
 }
 
@@ -43,6 +45,7 @@ impl ArchiveToDirectory {
             parser: ArchiveParser::default(),
             writer: DirectoryWriter::create(root).await?,
             entries: Vec::new(),
+            run: (0, Vec::new()),
             done: Extracted::default(),
         })
     }
@@ -51,7 +54,19 @@ impl ArchiveToDirectory {
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ExtractFault> {
         self.parser.push(chunk);
         while let Some(event) = self.parser.next_event()? {
+            if !matches!(event, Event::Document(n, _) if n == self.run.0) {
+                self.write_run().await?;
+            }
             self.take(event).await?;
+        }
+        self.write_run().await
+    }
+
+    async fn write_run(&mut self) -> Result<(), ExtractFault> {
+        let (n, documents) = &mut self.run;
+        if !documents.is_empty() {
+            self.writer.documents(&self.entries[*n].data_name(), documents).await?;
+            documents.clear();
         }
         Ok(())
     }
@@ -79,7 +94,8 @@ impl ArchiveToDirectory {
                 self.done.namespaces += 1;
             }
             Event::Document(n, document) => {
-                self.writer.documents(&self.entries[n].data_name(), &document).await?;
+                self.run.0 = n;
+                self.run.1.extend_from_slice(&document);
                 self.done.documents += 1;
                 self.done.bytes += document.len() as u64;
             }

@@ -108,7 +108,7 @@ struct Part<'a> {
     item: &'a Item,
     name: Namespace,
     rows: Option<Box<dyn Rows + 'a>>,
-    crc: crc::Digest<'static, u64, crc::Table<16>>,
+    crc: crc_fast::Digest,
     ended: bool,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Part<'a> {
             item,
             name: item.to_data(),
             rows,
-            crc: CRC.digest(),
+            crc: crc_fast::Digest::new(CRC),
             ended: false,
         })
     }
@@ -147,17 +147,17 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpFault
                     bytes: row.doc.len(),
                 });
             }
-            part.crc.update(&row.doc);
             chunk.extend_from_slice(&row.doc);
         }
     }
+    part.crc.update(&chunk[start..]);
     if chunk.len() == start {
         chunk.clear();
     } else {
         chunk.extend_from_slice(&TERMINATOR);
     }
     if part.ended {
-        header(&mut chunk, &part.name, Some(part.crc.clone().finalize()))?;
+        header(&mut chunk, &part.name, Some(part.crc.finalize()))?;
     }
     Ok((part, chunk.freeze()))
 }

@@ -39,7 +39,7 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
     memory(&mut headwater, "peak of the sync")?;
     mongodump(env, source, &dump).await?;
     ensure!(
-        content_of_restore(&headwater, first).await? == content,
+        content_of_restore(&headwater, first, &dump).await? == content,
         "the restore differs from the source"
     );
     row(
@@ -186,13 +186,19 @@ async fn content_of_source(source: &ReplicaSet) -> Result<u128> {
     Ok(tokio::try_join!(plain_dump::scan(&database, Some(sender)), summing)?.1)
 }
 
-async fn content_of_restore(headwater: &Headwater, at: Ts) -> Result<u128> {
+async fn content_of_restore(headwater: &Headwater, at: Ts, dump: &Baseline) -> Result<u128> {
     let folder = tempfile::tempdir_in(headwater.folder())?;
-    let (to, at) = (folder.path().join("dump"), at.to_string());
+    let (to, at, began) = (folder.path().join("dump"), at.to_string(), now());
     let done = headwater
         .run(["restore", "bench", "--at", &at, "--to-dir", &to.to_string_lossy()])
         .await?;
     ensure!(done.code == 0, "the restore failed:\n{}", done.stderr);
+    against(
+        "restore to a directory",
+        began.elapsed().as_secs_f64(),
+        "s",
+        dump.seconds,
+    );
     let mut sum = 0;
     for file in std::fs::read_dir(to.join(corpus::DATABASE))? {
         let file = file?.path();
