@@ -51,11 +51,11 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     compare_under_faults(world, &id).await;
 
     world.heal();
-    converge(world).await?;
+    converge_unrepaired(world).await?;
     // This one ends after those that the faults have delayed.
     compare(world, &id).await?;
     diverge(&mut set::lock(&source), &mut rng);
-    converge(world).await?;
+    converge_unrepaired(world).await?;
     let check = compare(world, &id).await?;
     if check.state != CheckState::Sound || check.repaired == 0 {
         return Err(failed(&format!("differences were not repaired: {check:?}")));
@@ -86,6 +86,13 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
 
 async fn converge(world: &World) -> Result<(), Violation> {
     run::converge(world).await.map_or(Ok(()), Err)
+}
+
+/// Until a comparison has repaired the backup, the status is right to ask for one.
+async fn converge_unrepaired(world: &World) -> Result<(), Violation> {
+    run::converge_despite(world, Some("changes met no document"))
+        .await
+        .map_or(Ok(()), Err)
 }
 
 async fn compare(world: &World, id: &ReplicaSetId) -> Result<CheckView, Violation> {

@@ -184,13 +184,18 @@ async fn phases(world: &Rc<World>) -> Option<Violation> {
 
 /// Waits until the backup has caught up with the source.
 pub(crate) async fn converge(world: &World) -> Option<Violation> {
+    converge_despite(world, None).await
+}
+
+/// The same while the status may name a problem with this text.
+pub(crate) async fn converge_despite(world: &World, expected: Option<&str>) -> Option<Violation> {
     let (began, mut turns) = (Instant::now(), 0_u32);
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         if world.parts.oracle.violation().is_some() {
             return None;
         }
-        let why = match lacks(world).await {
+        let why = match lacks(world, expected).await {
             None => return None,
             Some(why) => why,
         };
@@ -205,7 +210,7 @@ pub(crate) async fn converge(world: &World) -> Option<Violation> {
 }
 
 /// What is still unfinished; `None` when everything is done.
-async fn lacks(world: &World) -> Option<String> {
+async fn lacks(world: &World, expected: Option<&str>) -> Option<String> {
     if !world.is_protected.get() {
         return Some("the request to protect the source is not answered".to_owned());
     }
@@ -226,11 +231,11 @@ async fn lacks(world: &World) -> Option<String> {
         return Some("transfers or migrations of the source are not complete".to_owned());
     }
     let mut sets = world.parts.sets().into_iter();
-    sets.find_map(|(id, source)| lags(&status, &id, &source))
+    sets.find_map(|(id, source)| lags(&status, &id, &source, expected))
 }
 
 /// What the backup of a replica set still lacks.
-fn lags(status: &Status, id: &ReplicaSetId, source: &Shared) -> Option<String> {
+fn lags(status: &Status, id: &ReplicaSetId, source: &Shared, expected: Option<&str>) -> Option<String> {
     let Some(set) = status.replica_sets.iter().find(|set| set.name == *id) else {
         return Some(format!("{id} is not known: {:?}", status.alerts));
     };
@@ -245,7 +250,9 @@ fn lags(status: &Status, id: &ReplicaSetId, source: &Shared) -> Option<String> {
         }
         source.oplog.position(source.oplog.count()).ts.into()
     };
-    if let Some(problem) = &set.problem {
+    if let Some(problem) = &set.problem
+        && !expected.is_some_and(|text| problem.contains(text))
+    {
         return Some(format!("there is a problem: {problem}"));
     }
     if set.phase != Phase::Complete {
