@@ -1,6 +1,6 @@
 //! A sync slice that consists of leaves: a frame `SyncLeaves`, and the stored bytes of its leaves after it.
 //!
-//! The payload of the frame is a [list](crate::list) in which a leaf is its checksum (u64) and its stored length (u32). The
+//! The payload of the frame is a [`list`] in which a leaf is its checksum (u64) and its stored length (u32). The
 //! leaves are outside the frame, since hashing them for it on both sides would take a tenth of an initial sync.
 
 use bytes::{Buf, BufMut, Bytes};
