@@ -49,10 +49,14 @@ fn hash(level: u8, key: &[u8]) -> u64 {
         wide as u64 ^ (wide >> 64) as u64
     };
     let mut state = mix(u64::from(level) + 1, ODD) ^ (key.len() as u64);
-    for chunk in key.chunks(8) {
-        let mut eight = [0; 8];
-        eight[..chunk.len()].copy_from_slice(chunk);
-        state = mix(state ^ u64::from_le_bytes(eight), ODD).wrapping_add(ODD);
+    let mut step = |eight: u64| state = mix(state ^ eight, ODD).wrapping_add(ODD);
+    let (whole, rest) = key.as_chunks();
+    whole.iter().for_each(|eight| step(u64::from_le_bytes(*eight)));
+    // The last bytes are padded with zeros. A shift does that without a call of `memcpy`.
+    match key.last_chunk() {
+        _ if rest.is_empty() => {}
+        Some(last) => step(u64::from_le_bytes(*last) >> (64 - 8 * rest.len())),
+        None => step(rest.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte))),
     }
     mix(state, ODD ^ 0xffff_ffff)
 }

@@ -1,11 +1,10 @@
 //! Makes the compressed leaves of a collection that is not capped, with the boundaries that a tree gives them.
 
 use bytes::Bytes;
-use headwater_model::limits;
 
 use crate::node::{NodeBuffer, record_len};
 use crate::sort::Sorted;
-use crate::{boundary, stored};
+use crate::{boundary, columns, stored};
 
 /// One leaf in so many is compressed in both ways, which costs 2 %. The following ones get the way that was better.
 const TRIAL_EVERY: u64 = 64;
@@ -146,8 +145,8 @@ struct Compression {
 
 impl Compression {
     fn compress(&mut self, raw: &[u8], starts: &[usize]) -> Bytes {
-        // Columns take three times the memory of a leaf, and a single document seldom repeats its names.
-        if starts.len() == 1 || raw.len() > 2 * limits::LEAF_MAX_BYTES {
+        // A single document seldom repeats its names.
+        if starts.len() == 1 || raw.len() > columns::MAX_BYTES {
             return stored::pack(raw);
         }
         self.written += 1;

@@ -16,6 +16,7 @@
 
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
+use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::PLAIN_DOCUMENT;
 
 const HEADER: usize = 9;
@@ -224,11 +225,7 @@ pub struct NodeBuffer {
 impl NodeBuffer {
     /// An empty node of this level.
     pub fn new(level: u8) -> Self {
-        NodeBuffer::with_capacity(level, limits::LEAF_TARGET_BYTES)
-    }
-
-    pub(crate) fn with_capacity(level: u8, bytes: usize) -> Self {
-        let mut bytes = Vec::with_capacity(bytes);
+        let mut bytes = Vec::with_capacity(limits::LEAF_TARGET_BYTES);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&[level, 0, 0, 0, 0]);
         NodeBuffer { bytes, count: 0 }
@@ -300,6 +297,71 @@ impl NodeBuffer {
     }
 }
 
+/// A leaf of a known length whose documents are written straight into it. Its records are those of [`NodeBuffer::document`].
+pub(crate) struct LeafInPlace {
+    bytes: Vec<u8>,
+    len: usize,
+    /// The end of the records so far.
+    end: usize,
+    count: u32,
+    /// The key of the last document.
+    key: Vec<u8>,
+    /// The bytes of the last record before its document. The next one mostly has as many, so its document need not be moved.
+    gap: usize,
+}
+
+impl LeafInPlace {
+    /// The most bytes that are left free before a document whose key is not known yet.
+    const MAX_GAP: usize = 128;
+
+    /// A leaf of `len` bytes. The writer of a document gets at least `slack` bytes more than it has.
+    pub(crate) fn new(len: usize, slack: usize) -> Self {
+        LeafInPlace {
+            bytes: vec![0; len + Self::MAX_GAP + slack],
+            len,
+            end: HEADER,
+            count: 0,
+            key: Vec::new(),
+            gap: 0,
+        }
+    }
+
+    /// Adds the document that `write` puts at the start of its argument and whose length it returns. `None` if that fails, or
+    /// if the document has no key or does not fit.
+    #[inline]
+    pub(crate) fn document(&mut self, write: impl FnOnce(&mut [u8]) -> Option<usize>) -> Option<()> {
+        let record = self.bytes.get_mut(self.end..)?;
+        let written = self.gap.min(Self::MAX_GAP);
+        let len = write(record.get_mut(written..)?)?;
+        self.key.clear();
+        DocumentKey::append(&mut self.key, record.get(written..written + len)?).ok()?;
+        self.gap = record_len(self.key.len(), 1 + len) - len;
+        self.end = Some(self.end + self.gap + len).filter(|end| *end <= self.len)?;
+        if self.gap != written {
+            record.copy_within(written..written + len, self.gap);
+        }
+        let mut at = 0;
+        for length in [self.key.len(), 1 + len] {
+            write_varint(length as u64, |byte| {
+                record[at] = byte;
+                at += 1;
+            });
+        }
+        record[at..self.gap - 1].copy_from_slice(&self.key);
+        record[self.gap - 1] = PLAIN_DOCUMENT;
+        self.count += 1;
+        Some(())
+    }
+
+    /// The leaf, if it has its length.
+    pub(crate) fn finish(mut self) -> Option<Bytes> {
+        self.bytes[..MAGIC.len()].copy_from_slice(&MAGIC);
+        self.bytes[5..HEADER].copy_from_slice(&self.count.to_le_bytes());
+        self.bytes.truncate(self.end);
+        (self.end == self.len).then(|| self.bytes.into())
+    }
+}
+
 /// Length of a record in a leaf, whose key and value have these lengths.
 #[inline]
 pub fn record_len(key: usize, value: usize) -> usize {
@@ -312,12 +374,17 @@ fn varint_len(value: usize) -> usize {
 }
 
 #[inline]
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+fn put_varint(out: &mut Vec<u8>, value: u64) {
+    write_varint(value, |byte| out.push(byte));
+}
+
+#[inline(always)]
+fn write_varint(mut value: u64, mut push: impl FnMut(u8)) {
     while value >= 0x80 {
-        out.push(value as u8 | 0x80);
+        push(value as u8 | 0x80);
         value >>= 7;
     }
-    out.push(value as u8);
+    push(value as u8);
 }
 
 struct Reader<'a> {
@@ -334,8 +401,18 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, NodeFault> {
+        let (value, len) = match self.raw[self.at..] {
+            [low @ ..0x80, ..] => (u64::from(low), 1),
+            [low, high @ 1..0x80, ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, 2),
+            _ => return self.long_varint(),
+        };
+        self.at += len;
+        Ok(value)
+    }
+
+    fn long_varint(&mut self) -> Result<u64, NodeFault> {
         let start = self.at;
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {

@@ -129,7 +129,7 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
         return Err(SliceFault::Leaves("one is no sorted leaf"));
     };
     // Columns decode to nothing but valid documents under their keys.
-    if stored::columns_of(&packed.stored).is_none() || raw.len() > limits::BSON_MAX_BYTES {
+    if stored::columns_of(&packed.stored).is_none() {
         let mut own = Vec::new();
         for (key, value) in leaf.records() {
             let document = value

@@ -5,26 +5,32 @@
 //! encoder cannot damage a backup.
 
 use bytes::{BufMut, Bytes};
-use headwater_oplog::key::DocumentKey;
 
-use crate::node::NodeBuffer;
+use crate::columns::Decoder;
+use crate::node::LeafInPlace;
 use crate::{columns, section};
 
 /// Compresses any block as a whole.
 pub fn pack(raw: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(4 + raw.len());
     section::compress(&mut out, raw);
-    out.shrink_to_fit();
-    out.into()
+    fitted(out)
 }
 
-/// Compresses a leaf by columns. Its records must be those of [`NodeBuffer::document`], whose documents begin at `starts`.
+/// Gives unused memory back. Shrinking a buffer by much would leave a hole after each block, and make the allocator slow.
+fn fitted(out: Vec<u8>) -> Bytes {
+    match out.len() < out.capacity() / 2 {
+        true => Bytes::copy_from_slice(&out),
+        false => out.into_boxed_slice().into(),
+    }
+}
+
+/// Compresses a leaf by columns. Its records must be those of [`crate::node::NodeBuffer::document`], whose documents begin at `starts`.
 pub(crate) fn pack_columns(raw: &[u8], starts: &[usize]) -> Option<Bytes> {
     let mut out = Vec::with_capacity(4 + raw.len());
     out.put_u32_le(raw.len() as u32);
-    columns::encode(&mut out, starts.iter().map(|at| &raw[*at..]))?;
-    out.shrink_to_fit();
-    (out.len() < raw.len()).then(|| out.into())
+    columns::encode(&mut out, raw, starts)?;
+    (out.len() < raw.len()).then(|| fitted(out))
 }
 
 /// The raw length and the columns of a block that is stored so.
@@ -37,12 +43,13 @@ pub fn unpack(stored: &Bytes) -> Option<Bytes> {
     let Some((len, body)) = columns_of(stored) else {
         return section::decompress(stored);
     };
-    let (mut leaf, mut key) = (NodeBuffer::with_capacity(0, len), Vec::new());
-    columns::decode(&body, len, |document| {
-        key.clear();
-        DocumentKey::append(&mut key, document).ok()?;
-        leaf.document(&key, document);
-        (leaf.size() < len).then_some(())
-    })?;
-    Some(leaf.finish()).filter(|raw| raw.len() == len)
+    if len > columns::MAX_BYTES {
+        return None;
+    }
+    let streams = columns::decompress(&body, len)?;
+    let (mut decoder, mut leaf) = (Decoder::new(&streams)?, LeafInPlace::new(len, Decoder::SLACK));
+    for _ in 0..decoder.documents {
+        leaf.document(|out| decoder.document(out))?;
+    }
+    leaf.finish()
 }

@@ -3,12 +3,9 @@
 use bytes::BufMut;
 use headwater_oplog::raw::kind;
 
-use super::MAGIC;
-use super::field::{END, LONG, MAX_DEPTH, SHORT, Shape, UUID_LENGTH, append, item_name, short};
+use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, UUID_LENGTH, item_name, mask, short};
+use super::{MAGIC, fixed, varying};
 use crate::section::{self, take_length};
-
-/// So many bytes of a plane show whether it is random: of 64 random bytes about 57 differ.
-const SAMPLE: usize = 64;
 
 struct Field<'a> {
     prefix: &'a [u8],
@@ -19,7 +16,8 @@ struct Field<'a> {
     next: u8,
     /// The fields within it, in the order in which they appeared.
     inner: Vec<u8>,
-    column: Vec<u8>,
+    /// Where its values begin in the leaf.
+    offsets: Vec<u32>,
 }
 
 impl<'a> Field<'a> {
@@ -30,7 +28,7 @@ impl<'a> Field<'a> {
             shape,
             next: END,
             inner: Vec::new(),
-            column: Vec::with_capacity(4096),
+            offsets: Vec::with_capacity(256),
         }
     }
 
@@ -41,31 +39,27 @@ impl<'a> Field<'a> {
     }
 }
 
-/// The bits of [`short`] that belong to so many bytes, at least one.
-#[inline]
-fn mask(len: usize) -> u128 {
-    u128::MAX >> (8 * SHORT.saturating_sub(len))
-}
-
 struct Encoder<'a> {
+    raw: &'a [u8],
     /// By their tags. The first stands for the document itself, and begins no element.
     fields: Vec<Field<'a>>,
     tags: Vec<u8>,
 }
 
-/// Appends the encoding of documents. Each is given as bytes that begin with it. `None`, with nothing appended, if they have
+/// Appends the encoding of the documents that begin at these offsets of `raw`. `None`, with nothing appended, if they have
 /// more than 255 fields, a rare type, or are not valid.
-pub fn encode<'a>(out: &mut Vec<u8>, documents: impl ExactSizeIterator<Item = &'a [u8]>) -> Option<()> {
-    let count = documents.len();
+pub fn encode(out: &mut Vec<u8>, raw: &[u8], starts: &[usize]) -> Option<()> {
     let mut encoder = Encoder {
+        raw,
         fields: vec![Field::new(&[END], Shape::Document)],
-        tags: Vec::with_capacity(count * SHORT),
+        tags: Vec::with_capacity(raw.len() / 8),
     };
-    for document in documents {
-        encoder.elements::<false>(document, 0, 0)?;
+    for start in starts {
+        encoder.elements::<false>(&raw[*start..], 0, 0)?;
     }
+    let Streams { regular, random, text } = encoder.streams(starts.len())?;
     out.put_slice(&MAGIC);
-    for stream in encoder.streams(count) {
+    for stream in [regular, random, text] {
         let at = out.len();
         out.put_u32_le(0);
         section::compress(out, &stream);
@@ -95,18 +89,16 @@ impl<'a> Encoder<'a> {
                 position += 1;
             }
             let next = field.next;
+            field.offsets.push((self.raw.len() - rest.len()) as u32);
             rest = match field.shape {
-                Shape::Fixed(width) => {
-                    append(&mut field.column, rest, width as usize)?;
-                    &rest[width as usize..]
-                }
+                Shape::Fixed(width) => rest.get(width as usize..)?,
                 Shape::Text => {
                     let len = take_length(&mut rest)?.checked_sub(1)?;
-                    counted(&mut field.column, rest, len)?.strip_prefix(&[0])?
+                    rest.get(len..)?.strip_prefix(&[0])?
                 }
                 Shape::Binary => {
                     let len = take_length(&mut rest)? + 1;
-                    counted(&mut field.column, rest, len)?
+                    rest.get(len..)?
                 }
                 Shape::Document => self.elements::<false>(rest, tag, depth + 1)?,
                 Shape::Array => self.elements::<true>(rest, tag, depth + 1)?,
@@ -142,57 +134,23 @@ impl<'a> Encoder<'a> {
         Some(tag)
     }
 
-    fn streams(self, documents: usize) -> [Vec<u8>; 3] {
-        let all: usize = self.fields.iter().map(|field| field.column.len()).sum();
-        let [mut regular, mut random, mut text] = [all + self.tags.len(), all, all].map(Vec::with_capacity);
-        regular.put_u32_le(documents as u32);
-        regular.put_u32_le(self.tags.len() as u32);
-        regular.put_slice(&self.tags);
-        regular.put_u8((self.fields.len() - 1) as u8);
+    fn streams(self, documents: usize) -> Option<Streams<Vec<u8>>> {
+        let [regular, random, text] = [self.raw.len(); 3].map(Vec::with_capacity);
+        let mut out = Streams { regular, random, text };
+        out.regular.put_u32_le(documents as u32);
+        out.regular.put_u32_le(self.tags.len() as u32);
+        out.regular.put_slice(&self.tags);
+        out.regular.put_u8((self.fields.len() - 1) as u8);
         for field in &self.fields[1..] {
-            regular.put_u8(field.prefix.len() as u8);
-            regular.put_slice(field.prefix);
-            regular.put_u32_le(field.column.len() as u32);
-            let width = match field.shape {
-                Shape::Fixed(width) => width as usize,
-                _ => 0,
-            };
-            let plane = |at: usize| field.column.chunks_exact(width).map(move |value| value[at]);
-            let is_random = |at: &usize| is_random(plane(*at));
-            let planes: u16 = (0..width).filter(is_random).map(|at| 1 << at).sum();
-            regular.put_u16_le(planes);
-            for at in 0..width {
-                let stream = if planes & 1 << at == 0 {
-                    &mut regular
-                } else {
-                    &mut random
-                };
-                stream.extend(plane(at));
-            }
+            out.regular.put_u8(field.prefix.len() as u8);
+            out.regular.put_slice(field.prefix);
             match field.shape {
-                Shape::Text => text.put_slice(&field.column),
-                Shape::Binary => random.put_slice(&field.column),
-                _ => {}
+                Shape::Fixed(width) => fixed::encode(&mut out, self.raw, &field.offsets, width.into()),
+                Shape::Text => varying::encode_strings(&mut out, self.raw, &field.offsets)?,
+                Shape::Binary => varying::encode_binary(&mut out, self.raw, &field.offsets)?,
+                Shape::Document | Shape::Array => {}
             }
         }
-        [regular, random, text]
+        Some(out)
     }
-}
-
-/// Appends a length and so many bytes of `from`, and returns the rest.
-#[inline(always)]
-fn counted<'a>(column: &mut Vec<u8>, from: &'a [u8], len: usize) -> Option<&'a [u8]> {
-    column.push(len.min(LONG as usize) as u8);
-    if len >= LONG as usize {
-        column.put_u32_le(len as u32);
-    }
-    append(column, from, len)?;
-    Some(&from[len..])
-}
-
-/// Whether more than half of the first bytes differ from each other.
-fn is_random(plane: impl ExactSizeIterator<Item = u8>) -> bool {
-    let (mut seen, sample) = ([false; 256], plane.len().min(SAMPLE));
-    let is_new = |byte: &u8| !std::mem::replace(&mut seen[*byte as usize], true);
-    2 * plane.take(sample).filter(is_new).count() > sample
 }

@@ -4,14 +4,22 @@ use headwater_oplog::raw::kind;
 
 /// The tag that ends a document or an array.
 pub const END: u8 = 0;
-/// The length byte of a value whose length follows as a u32.
-pub const LONG: u8 = u8::MAX;
 /// Deeper documents are not stored by columns, so that recursion needs little stack.
 pub const MAX_DEPTH: usize = 32;
 /// The length of a UUID, as BSON writes it.
 pub const UUID_LENGTH: [u8; 4] = [16, 0, 0, 0];
 /// Up to so many bytes are copied or compared by one instruction.
 pub const SHORT: usize = 16;
+
+/// The three streams of an encoding. Each is compressed by itself, since their bytes have different frequencies.
+pub struct Streams<T> {
+    /// The structure, and bytes with few different values.
+    pub regular: T,
+    /// Bytes that will hardly compress.
+    pub random: T,
+    /// Strings.
+    pub text: T,
+}
 
 /// How the values of a field are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,17 +85,43 @@ pub fn short(bytes: &[u8]) -> u128 {
     }
 }
 
-/// Appends the first `len` bytes of `from`. Copying too much and dropping the excess is several times as fast as a call of
-/// `memcpy` for a few bytes.
+/// The bits of [`short`] that belong to so many bytes.
 #[inline(always)]
-pub fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
-    match from.first_chunk::<{ 2 * SHORT }>() {
-        Some(first) if len <= first.len() => {
-            let end = out.len() + len;
-            out.extend_from_slice(first);
-            out.truncate(end);
+pub fn mask(len: usize) -> u128 {
+    // Shifting 128 bits by a variable takes eight instructions.
+    const MASKS: [u128; SHORT + 1] = {
+        let (mut masks, mut len) = ([0; SHORT + 1], 1);
+        while len <= SHORT {
+            masks[len] = u128::MAX >> (8 * (SHORT - len));
+            len += 1;
         }
-        _ => out.extend_from_slice(from.get(..len)?),
+        masks
+    };
+    MASKS[len.min(SHORT)]
+}
+
+/// Copies the first `len` bytes of `from` to `out[at..]`, and returns where they end. It may overwrite the bytes after them:
+/// copying too much is several times as fast as a call of `memcpy` for a few bytes.
+#[inline(always)]
+pub fn copy(out: &mut [u8], at: usize, from: &[u8], len: usize) -> Option<usize> {
+    let to = out.get_mut(at..)?;
+    match (to.first_chunk_mut::<{ 2 * SHORT }>(), from.first_chunk()) {
+        (Some(to), Some(from)) if len <= 2 * SHORT => *to = *from,
+        _ => copy_exactly(to, from, len)?,
     }
+    Some(at + len)
+}
+
+/// Apart from [`copy`], or the compiler joins both of its cases into one call of `memcpy`.
+#[inline(never)]
+fn copy_exactly(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
+    to.get_mut(..len)?.copy_from_slice(from.get(..len)?);
+    Some(())
+}
+
+/// Writes bytes to `out[at..]`.
+#[inline(always)]
+pub fn put<const N: usize>(out: &mut [u8], at: usize, bytes: [u8; N]) -> Option<()> {
+    *out.get_mut(at..)?.first_chunk_mut()? = bytes;
     Some(())
 }

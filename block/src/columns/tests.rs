@@ -6,33 +6,30 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::section;
 
 const MOST: usize = 1 << 20;
 
 fn encoded(documents: &[Vec<u8>]) -> Option<Bytes> {
-    let mut out = Vec::new();
-    encode(&mut out, documents.iter().map(Vec::as_slice)).map(|()| out.into())
+    let start = |end: &mut usize, document: &Vec<u8>| Some(std::mem::replace(end, *end + document.len()));
+    let (mut out, starts) = (Vec::new(), documents.iter().scan(0, start).collect::<Vec<_>>());
+    encode(&mut out, &documents.concat(), &starts).map(|()| out.into())
 }
 
 fn decoded(encoded: &Bytes, most: usize) -> Option<Vec<Vec<u8>>> {
-    let mut documents = Vec::new();
-    decode(encoded, most, |document| {
-        assert_eq!(validate::document(document), Ok(()));
-        documents.push(document.to_vec());
-        Some(())
-    })?;
-    Some(documents)
+    let streams = decompress(encoded, most)?;
+    let (mut decoder, mut out) = (Decoder::new(&streams)?, vec![0xAA; most + Decoder::SLACK]);
+    let document = |_| {
+        let len = decoder.document(&mut out)?;
+        assert_eq!(validate::document(&out[..len]), Ok(()));
+        Some(out[..len].to_vec())
+    };
+    (0..Decoder::new(&streams)?.documents).map(document).collect()
 }
 
 /// The streams of an encoding, decompressed.
 fn streams(encoded: &Bytes) -> [Vec<u8>; 3] {
-    let mut rest = &encoded[MAGIC.len()..];
-    [(); 3].map(|()| {
-        section::decompress(&encoded.slice_ref(section::take_counted(&mut rest).unwrap()))
-            .unwrap()
-            .to_vec()
-    })
+    let streams = decompress(encoded, MOST).unwrap();
+    [streams.regular, streams.random, streams.text].map(Vec::from)
 }
 
 fn joined(streams: &[Vec<u8>]) -> Bytes {
@@ -98,32 +95,68 @@ proptest! {
     #[test]
     fn damaged_columns_decode_to_valid_documents_or_to_nothing(
         documents in documents(),
+        times in 1usize..4,
         damage in vec((0usize..3, any::<usize>(), prop_oneof![0u8..20, any::<u8>()]), 100),
     ) {
-        let intact = streams(&encoded(&documents).unwrap());
+        // Repeated, so that there are dictionaries.
+        let intact = streams(&encoded(&vec![documents; times].concat()).unwrap());
         for (stream, at, byte) in damage.into_iter().filter(|(stream, ..)| !intact[*stream].is_empty()) {
             let mut streams = intact.clone();
             streams[stream][at % intact[stream].len()] = byte;
-            let back = decoded(&joined(&streams), 2000).unwrap_or_default();
-            prop_assert!(back.iter().all(|document| document.len() <= 2000));
+            decoded(&joined(&streams), 2000);
         }
     }
 }
 
 #[test]
 fn the_format_stays_readable() {
-    let regular: [&[u8]; 5] = [
-        b"\x01\0\0\0\x06\0\0\0\x01\x02\x03\x03\0\0",
-        b"\x03",
-        b"\x05\x10_id\0\x04\0\0\0\x01\0\x01\0\0",
-        b"\x03\x04a\0\0\0\0\0\0\0",
-        b"\x01\x02\x05\0\0\0\0\0",
+    let regular: [&[u8]; 6] = [
+        b"\x02\0\0\0\x0b\0\0\0\x01\x02\x03\x03\0\x04\0\x01\x04\x05\0\x05",
+        // Two random planes, one of differences, a constant one, and four plain ones.
+        b"\x05\x12_id\0\x02\0\0\0\x03\x03\x02\0\x01\x01\x01\x01\x05\x01\x09\x01\x02\0\0\0\0\0\0",
+        b"\x03\x04a\0",
+        b"\x01\x02\0\x05\0\0\0",
+        b"\x03\x02d\0\x02\x02\0\0\0\x01\0",
+        b"\x03\x05b\0\x03\0\0\0",
     ];
-    let stored = joined(&[regular.concat(), vec![7], b"\x01x\x02yz".to_vec()]);
+    let (random, text) = (b"\x11\x22\x33\x44\x02\x80\xff", b"\x01x\x02yz\x02no\x03yes");
+    let binary = Binary {
+        subtype: BinarySubtype::UserDefined(0x80),
+        bytes: vec![0xff],
+    };
+    let expected = [
+        doc! { "_id": 0x0001_0905_2211_i64, "a": ["x", "yz"], "d": "yes" },
+        doc! { "_id": 0x0002_0906_4433_i64, "d": "no", "b": binary },
+    ];
     assert_eq!(
-        decoded(&stored, MOST).unwrap(),
-        [doc! { "_id": 263, "a": ["x", "yz"] }.to_vec().unwrap()]
+        decoded(&joined(&[regular.concat(), random.to_vec(), text.to_vec()]), MOST).unwrap(),
+        expected.map(|document| document.to_vec().unwrap())
     );
+}
+
+#[test]
+fn counters_and_few_strings_take_next_to_no_space_and_many_strings_come_back_too() {
+    let stored = |make: &dyn Fn(i64) -> Bson| {
+        let documents: Vec<_> = (0..2000).map(|n| doc! { "a": make(n) }.to_vec().unwrap()).collect();
+        let encoded = encoded(&documents).unwrap();
+        assert_eq!(decoded(&encoded, MOST), Some(documents));
+        (encoded.len(), streams(&encoded)[2].len())
+    };
+    assert!(stored(&|n| (1_700_000_000_000 + n).into()).0 < 200);
+    // A dictionary has at most 255 strings of at most 15 bytes.
+    for (strings, len, in_text) in [(3, 15, 3), (255, 4, 255), (256, 4, 2000), (3, 16, 2000)] {
+        let text = stored(&|n| format!("{:0len$}", n / 4 % strings).into()).1;
+        assert_eq!(text, in_text * (1 + len), "{strings} strings of {len} bytes");
+    }
+}
+
+#[test]
+fn fields_cannot_claim_more_values_than_there_are_tags() {
+    let claiming = |values: u32| {
+        let regular = [&b"\x01\0\0\0\x02\0\0\0\x01\0\x01\x03\x0aa\0"[..], &values.to_le_bytes()].concat();
+        decoded(&joined(&[regular, Vec::new(), Vec::new()]), MOST).is_some()
+    };
+    assert_eq!([0, 1, 3, u32::MAX].map(claiming), [false, true, false, false]);
 }
 
 #[test]

@@ -68,6 +68,24 @@ fn leaves_are_stored_as_they_came_and_smaller_than_compressed_whole() {
 }
 
 #[test]
+fn columns_give_the_same_leaf_however_the_lengths_of_keys_and_documents_change() {
+    let lengths = [1, 1, 300, 2, 120, 125, 5000, 1, 90, 91];
+    let (mut leaf, mut starts) = (NodeBuffer::new(0), Vec::new());
+    for (n, len) in (0..3).flat_map(|_| lengths).enumerate() {
+        let document = rawdoc! { "_id": format!("{n:02}{}", "k".repeat(len)), "text": "t".repeat(n % 4 * 40) };
+        let key = DocumentKey::of_document(document.as_bytes()).unwrap();
+        starts.push(leaf.document(key.as_bytes(), document.as_bytes()));
+    }
+    let raw = leaf.finish();
+    let packed = stored::pack_columns(&raw, &starts).unwrap();
+    assert_eq!(stored::unpack(&packed), Some(raw.clone()));
+    for claimed in [raw.len() - 1, raw.len() + 1, crate::columns::MAX_BYTES + 1] {
+        let other = [&(claimed as u32).to_le_bytes(), &packed[4..]].concat();
+        assert_eq!(stored::unpack(&other.into()), None);
+    }
+}
+
+#[test]
 fn no_changed_or_missing_byte_gives_other_blocks() {
     let bytes = orders(50).seal().unwrap();
     let intact = received(bytes.clone()).unwrap().list.checksum();

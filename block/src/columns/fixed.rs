@@ -1,0 +1,127 @@
+//! Columns of values with a fixed width. They are split into *planes*: all first bytes, all second bytes, and so on.
+//!
+//! ```text
+//! column := values (u32), one byte for each plane that names its encoding, the planes that are not random
+//! ```
+//!
+//! Adjacent random planes stay together, value after value, in the stream `random`. One instruction then copies all of them, and
+//! zstd finds a value that repeats.
+
+use bytes::BufMut;
+
+use super::field::{SHORT, Streams, mask, put, short};
+use crate::section::take_length;
+
+/// Every value has the same byte here, which is stored once.
+const CONSTANT: u8 = 0;
+/// The bytes as they are.
+const PLAIN: u8 = 1;
+/// The difference of each byte to the one before, as for counters and clocks. The first is against 0.
+const DIFFERENCES: u8 = 2;
+/// The bytes are in the stream `random`.
+const RANDOM: u8 = 3;
+
+/// So many bytes of a plane decide its encoding: of 32 random bytes about 30 differ.
+const SAMPLE: usize = 32;
+
+/// Appends the column of the values that begin at these offsets of `raw`.
+pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: usize) {
+    let values = |from: usize| offsets.iter().map(move |at| short(&raw[*at as usize + from..]));
+    let plane = |from: usize| offsets.iter().map(move |at| raw[*at as usize + from]);
+    let first = values(0).next().unwrap_or(0);
+    let changed = values(0).fold(0, |all, value| all | (value ^ first)).to_le_bytes();
+    let mut encodings = [CONSTANT; SHORT];
+    for at in (0..width).filter(|at| changed[*at] != 0) {
+        encodings[at] = encoding(plane(at));
+    }
+    out.regular.put_u32_le(offsets.len() as u32);
+    out.regular.put_slice(&encodings[..width]);
+    for (at, encoding, planes) in runs(&encodings[..width]) {
+        match encoding {
+            CONSTANT => out.regular.push(first.to_le_bytes()[at]),
+            PLAIN => out.regular.extend(plane(at)),
+            DIFFERENCES => out.regular.extend(differences(plane(at))),
+            _ => {
+                let mut end = out.random.len();
+                out.random.resize(end + offsets.len() * planes + SHORT, 0);
+                for value in values(at) {
+                    put(&mut out.random, end, value.to_le_bytes());
+                    end += planes;
+                }
+                out.random.truncate(end);
+            }
+        }
+    }
+}
+
+/// Takes a column, and returns its values padded with zeros. `budget` limits the values of all columns.
+pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Option<Vec<[u8; SHORT]>> {
+    let count = take_length(&mut from.regular)?;
+    *budget = budget.checked_sub(count)?;
+    let (mut values, mut constant) = (vec![[0; SHORT]; count], [0; SHORT]);
+    for (at, encoding, planes) in runs(from.regular.split_off(..width)?) {
+        match encoding {
+            CONSTANT => constant[at] = *from.regular.split_off_first()?,
+            PLAIN | DIFFERENCES => {
+                let (mut before, kept) = (0u8, if encoding == PLAIN { 0 } else { u8::MAX });
+                for (value, byte) in values.iter_mut().zip(from.regular.split_off(..count)?) {
+                    before = (before & kept).wrapping_add(*byte);
+                    value[at] = before;
+                }
+            }
+            RANDOM => {
+                let (bytes, mask) = (from.random, mask(planes));
+                from.random = bytes.get(count * planes..)?;
+                for (number, value) in values.iter_mut().enumerate() {
+                    add(value, (short(&bytes[number * planes..]) & mask) << (8 * at));
+                }
+            }
+            _ => return None,
+        }
+    }
+    let constant = u128::from_le_bytes(constant);
+    values.iter_mut().for_each(|value| add(value, constant));
+    Some(values)
+}
+
+#[inline(always)]
+fn add(value: &mut [u8; SHORT], bits: u128) {
+    *value = (u128::from_le_bytes(*value) | bits).to_le_bytes();
+}
+
+/// The planes that are stored together: the first of them, their encoding and their number.
+fn runs(encodings: &[u8]) -> impl Iterator<Item = (usize, u8, usize)> {
+    let runs = encodings.chunk_by(|one, next| [*one, *next] == [RANDOM; 2]);
+    runs.scan(0, |at, run| {
+        Some((std::mem::replace(at, *at + run.len()), run[0], run.len()))
+    })
+}
+
+/// The encoding of a plane that is not constant.
+fn encoding(plane: impl ExactSizeIterator<Item = u8> + Clone) -> u8 {
+    let sample = plane.take(SAMPLE);
+    let (all, bytes) = (sample.len(), distinct(sample.clone()));
+    // A plane with few values compresses well as it is.
+    let steps = if bytes > 4 {
+        distinct(differences(sample))
+    } else {
+        bytes
+    };
+    match () {
+        () if 2 * steps <= bytes => DIFFERENCES,
+        () if 4 * bytes > 3 * all => RANDOM,
+        () => PLAIN,
+    }
+}
+
+fn differences(plane: impl Iterator<Item = u8>) -> impl Iterator<Item = u8> {
+    let mut before = 0;
+    plane.map(move |byte| byte.wrapping_sub(std::mem::replace(&mut before, byte)))
+}
+
+fn distinct(bytes: impl Iterator<Item = u8>) -> usize {
+    let mut seen = [false; 256];
+    bytes
+        .map(|byte| usize::from(!std::mem::replace(&mut seen[byte as usize], true)))
+        .sum()
+}
