@@ -3,7 +3,10 @@
 //! The natural order of a collection is often nearly the order of `_id`: concurrent writers insert ascending ids. A window
 //! that is larger than this disorder gives all documents in order. Otherwise the keys begin again at a lower one now and then.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_oplog::key::DocumentKey;
@@ -12,51 +15,88 @@ use headwater_oplog::raw::{self, BsonFault};
 /// The first 16 bytes as a number, padded with zeros. If two of these differ, the keys are in the same order.
 #[inline]
 pub fn key_start(key: &[u8]) -> u128 {
-    let mut start = [0; 16];
-    let len = key.len().min(16);
-    start[..len].copy_from_slice(&key[..len]);
-    u128::from_be_bytes(start)
-}
-
-/// Where a document and its key are. There may be a million of them.
-#[derive(Clone, Copy)]
-struct Indexed {
-    start: u128,
-    key: (u32, u32),
-    /// The position of its piece in the window, once it is taken.
-    piece: u32,
-    at: u32,
-}
-
-/// Consecutive documents of a scan.
-#[derive(Clone)]
-struct Piece {
-    documents: Bytes,
-    keys: Bytes,
-}
-
-impl Piece {
-    fn key(&self, of: &Indexed) -> &[u8] {
-        &self.keys[of.key.0 as usize..of.key.1 as usize]
+    // Loads of a fixed size are several times as fast as a call of `memcpy`.
+    if let Some(start) = key.first_chunk() {
+        u128::from_be_bytes(*start)
+    } else if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) {
+        let rest = u64::from_be_bytes(*last).unbounded_shl(8 * (16 - key.len() as u32));
+        u128::from(u64::from_be_bytes(*first)) << 64 | u128::from(rest)
+    } else {
+        key.iter()
+            .rev()
+            .fold(0, |all, byte| all >> 8 | u128::from(*byte) << 120)
     }
 }
 
-/// A piece, and those of its documents that were not taken yet.
+/// Where a document or a key is in its buffer.
+pub type Span = Range<u32>;
+
+/// The bytes of a span.
+#[inline]
+pub fn spanned<'a>(bytes: &'a [u8], span: &Span) -> &'a [u8] {
+    &bytes[span.start as usize..span.end as usize]
+}
+
+/// Where a document and its key are. There may be a million of them.
+#[derive(Clone)]
+struct Indexed {
+    key: Span,
+    document: Span,
+}
+
+/// Consecutive documents of a scan.
+struct Piece {
+    documents: Bytes,
+    /// From its first document to its last.
+    extent: Span,
+    keys: Vec<u8>,
+    /// In the order of the keys, none twice.
+    index: Vec<Indexed>,
+    /// The bytes of its documents, keys and index.
+    memory: usize,
+}
+
+impl Piece {
+    fn key(&self, at: usize) -> &[u8] {
+        spanned(&self.keys, &self.index[at].key)
+    }
+
+    /// Brings small documents into the processor's cache, which they have left while they waited. Reading straight through takes
+    /// a third of the time that the misses take in the order of the keys.
+    fn prefetch(&self) {
+        const CACHE_LINE: usize = 64;
+        if self.extent.len() < 16 * CACHE_LINE * self.index.len() {
+            let lines = spanned(&self.documents, &self.extent).iter().step_by(CACHE_LINE);
+            std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
+        }
+    }
+
+    /// Where the documents of a range end whose keys are wanted; those must come first.
+    fn end_of(&self, range: Range<usize>, is_wanted: impl Fn(&[u8]) -> bool) -> usize {
+        range.start + self.index[range].partition_point(|one| is_wanted(spanned(&self.keys, &one.key)))
+    }
+}
+
+/// A piece, and which of its index was not taken yet.
+#[derive(Clone)]
 struct Held {
-    piece: Piece,
-    left: Vec<Indexed>,
-    /// No key begins with less.
-    least: u128,
+    piece: Arc<Piece>,
+    left: Range<usize>,
 }
 
 /// The pieces of a scan that wait for their turn, oldest first.
 #[derive(Default)]
-pub struct Window(VecDeque<Held>);
+pub struct Window {
+    held: VecDeque<Held>,
+    bytes: usize,
+}
 
 /// Documents in the order of their keys. Of several with one key, only the last of the scan is there.
 pub struct Sorted {
-    pieces: Vec<Piece>,
-    order: Vec<Indexed>,
+    /// The pieces that have some of them, with their positions in the window.
+    pieces: Vec<(usize, Held)>,
+    /// One of these pieces each, and a part of its index.
+    runs: Vec<(usize, Range<usize>)>,
 }
 
 /// One of the [`Sorted`] documents.
@@ -74,80 +114,194 @@ pub struct SortedDocument<'a> {
 impl Window {
     /// Adds a piece: documents back to back, no more than fit into a frame. They are not copied.
     pub fn push(&mut self, documents: Bytes) -> Result<(), BsonFault> {
-        let (mut keys, mut left, mut rest) = (Vec::new(), Vec::new(), &documents[..]);
-        while !rest.is_empty() {
-            let (document, after) = raw::split_document(rest)?;
-            let from = keys.len();
-            DocumentKey::append(&mut keys, document)?;
-            left.push(Indexed {
-                start: key_start(&keys[from..]),
-                key: (from as u32, keys.len() as u32),
-                piece: 0,
-                at: (documents.len() - rest.len()) as u32,
-            });
-            rest = after;
+        let (mut spans, mut at) = (Vec::new(), 0);
+        while at < documents.len() {
+            let end = at + raw::split_document(&documents[at..])?.0.len();
+            spans.push(at as u32..end as u32);
+            at = end;
         }
-        let (least, keys) = (left.iter().map(|one| one.start).min().unwrap_or(0), keys.into());
-        let piece = Piece { documents, keys };
-        self.0.push_back(Held { piece, left, least });
+        self.push_within(documents, &spans)
+    }
+
+    /// The same for documents that lie anywhere in a buffer, such as a server's reply.
+    pub fn push_within(&mut self, documents: Bytes, spans: &[Span]) -> Result<(), BsonFault> {
+        // The key of an ObjectId has 13 bytes.
+        let (mut keys, mut index) = (Vec::with_capacity(13 * spans.len()), Vec::with_capacity(spans.len()));
+        let mut memory = 0;
+        for span in spans {
+            let from = keys.len() as u32;
+            DocumentKey::append(&mut keys, spanned(&documents, span))?;
+            memory += span.len();
+            index.push(Indexed {
+                key: from..keys.len() as u32,
+                document: span.clone(),
+            });
+        }
+        let index = sorted(index, &keys);
+        let (left, memory) = (0..index.len(), memory + keys.len() + size_of_val(&index[..]));
+        let piece = Arc::new(Piece {
+            documents,
+            extent: spans
+                .first()
+                .zip(spans.last())
+                .map_or(0..0, |(first, last)| first.start..last.end),
+            keys,
+            index,
+            memory,
+        });
+        self.held.push_back(Held { piece, left });
+        self.bytes += memory;
         Ok(())
     }
 
     /// The memory of all pieces and their indexes, in bytes.
     pub fn bytes(&self) -> usize {
-        let bytes = |Held { piece, left, .. }: &Held| piece.documents.len() + piece.keys.len() + size_of_val(&left[..]);
-        self.0.iter().map(bytes).sum()
+        self.bytes
     }
 
     /// Removes the oldest piece: takes its documents, and those of other pieces that belong before or between them.
     pub fn take_oldest(&mut self) -> Sorted {
-        let greatest = |held: &Held| {
-            let (start, key) = held.left.iter().map(|one| (one.start, held.piece.key(one))).max()?;
-            Some((start, key.to_vec()))
-        };
-        let (start, key) = self.0.front().and_then(greatest).unwrap_or_default();
-        let sorted = self.take(start, |other| other <= &key[..]);
-        self.0.pop_front();
+        let oldest = self.held.front().cloned();
+        oldest.iter().for_each(|held| held.piece.prefetch());
+        let greatest = oldest
+            .as_ref()
+            .and_then(|held| Some(held.piece.key(held.left.clone().last()?)));
+        let sorted = self.take(|key| Some(key) <= greatest);
+        self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
         sorted
     }
 
     /// Takes all documents.
     pub fn take_all(mut self) -> Sorted {
-        self.take(u128::MAX, |_| true)
+        self.take(|_| true)
     }
 
-    /// Takes the documents whose keys begin with less than `start`, and of those that begin with it the wanted ones.
-    fn take(&mut self, start: u128, wanted: impl Fn(&[u8]) -> bool) -> Sorted {
-        let mut order = Vec::with_capacity(self.0.front().map_or(0, |held| held.left.len()));
-        for (piece, held) in (0..).zip(&mut self.0).filter(|(_, held)| held.least <= start) {
-            let is_due = |one: &mut Indexed| one.start < start || (one.start == start && wanted(held.piece.key(one)));
-            order.extend(held.left.extract_if(.., is_due).map(|one| Indexed { piece, ..one }));
-            held.left.shrink_to_fit();
+    /// Takes the documents up to some key.
+    fn take(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Sorted {
+        let mut pieces = Vec::new();
+        for (position, Held { piece, left }) in self.held.iter_mut().enumerate() {
+            if left.start < left.end && is_due(piece.key(left.start)) {
+                let (piece, due) = (piece.clone(), left.start..piece.end_of(left.clone(), &is_due));
+                left.start = due.end;
+                pieces.push((position, Held { piece, left: due }));
+            }
         }
-        let pieces: Vec<Piece> = self.0.iter().map(|held| held.piece.clone()).collect();
-        let key = |one: &Indexed| pieces[one.piece as usize].key(one);
-        // Comparing numbers alone needs no branch, and decides nearly everything.
-        order.sort_unstable_by_key(|one| one.start);
-        for alike in order.chunk_by_mut(|a, b| a.start == b.start) {
-            alike.sort_unstable_by_key(|one| (key(one), std::cmp::Reverse((one.piece, one.at))));
-        }
-        order.dedup_by(|a, b| a.start == b.start && key(a) == key(b));
-        Sorted { pieces, order }
+        let runs = merged(&pieces);
+        Sorted { pieces, runs }
     }
+}
+
+/// Sorts an index by its keys. Of several entries with one key, the last stays.
+fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
+    let key = |at: usize| spanned(keys, &index[at].key);
+    let starts = || index.iter().map(|one| key_start(spanned(keys, &one.key)));
+    if starts().is_sorted_by(|one, next| one < next) {
+        return index;
+    }
+    // Sorting plain numbers needs no branch. Each has the first bits in which the keys differ, and then the position.
+    let first = key_start(key(0));
+    let shared = starts().fold(1, |all, start| all | (start ^ first)).leading_zeros();
+    let positions = index.len().next_power_of_two() as u64 - 1;
+    let number = |(at, start): (usize, u128)| (start << shared >> 64) as u64 & !positions | at as u64;
+    let mut numbers: Vec<u64> = starts().enumerate().map(number).collect();
+    numbers.sort_unstable();
+    let (mut sorted, position) = (Vec::with_capacity(index.len()), |number: &u64| {
+        (number & positions) as usize
+    });
+    for alike in numbers.chunk_by_mut(|one, next| (one ^ next) & !positions == 0) {
+        if let [only] = alike {
+            sorted.push(index[position(only)].clone());
+            continue;
+        }
+        alike.sort_unstable_by_key(|number| (key(position(number)), Reverse(*number)));
+        let copies = alike.chunk_by(|one, next| key(position(one)) == key(position(next)));
+        sorted.extend(copies.map(|copies| index[position(&copies[0])].clone()));
+    }
+    sorted
+}
+
+/// Merges sorted pieces into runs. Pieces mostly overlap at their ends only, so a run is found by bisection.
+fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
+    // The least key comes first, and of equal ones that of the latest piece.
+    let next = |which: usize, at: usize| (Reverse(pieces[which].1.piece.key(at)), which, at);
+    let firsts = pieces
+        .iter()
+        .enumerate()
+        .map(|(which, (_, held))| next(which, held.left.start));
+    let (mut heads, mut runs, mut last) = (firsts.collect::<BinaryHeap<_>>(), Vec::new(), None);
+    while let Some((Reverse(key), which, at)) = heads.pop() {
+        let Held { piece, left } = &pieces[which].1;
+        let end = match heads.peek() {
+            Some((Reverse(other), ..)) => piece.end_of(at + 1..left.end, |key| key < *other),
+            None => left.end,
+        };
+        runs.push((which, at + usize::from(last == Some(key))..end));
+        last = Some(piece.key(end - 1));
+        if end < left.end {
+            heads.push(next(which, end));
+        }
+    }
+    runs
 }
 
 impl Sorted {
     /// The documents.
     pub fn iter(&self) -> impl Iterator<Item = SortedDocument<'_>> {
-        self.order.iter().map(|one| {
-            let piece = &self.pieces[one.piece as usize];
-            let rest = &piece.documents[one.at as usize..];
-            SortedDocument {
-                key: piece.key(one),
-                document: &rest[..bytes::Buf::get_u32_le(&mut &*rest) as usize],
-                piece: one.piece as usize,
-                at: one.at,
-            }
+        self.runs.iter().flat_map(|(which, range)| {
+            let (position, Held { piece, .. }) = &self.pieces[*which];
+            piece.index[range.clone()].iter().map(|one| SortedDocument {
+                key: spanned(&piece.keys, &one.key),
+                document: spanned(&piece.documents, &one.document),
+                piece: *position,
+                at: one.document.start,
+            })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use bson::{Bson, doc};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn ids() -> impl Strategy<Value = Bson> {
+        prop_oneof![
+            (0..40).prop_map(Bson::Int32),
+            "(a prefix of more than 16 bytes)?[ab\0]{0,3}".prop_map(Bson::String),
+            (0u8..40).prop_map(|n| bson::oid::ObjectId::from_bytes([7, 7, 7, n / 8, 7, 7, 7, 7, 7, 7, 7, n]).into()),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn the_start_of_a_key_is_its_first_bytes_padded_with_zeros(key in vec(any::<u8>(), 0..20)) {
+            let padded = [&key[..], &[0; 16]].concat();
+            prop_assert_eq!(&key_start(&key).to_be_bytes(), &padded[..16]);
+        }
+
+        #[test]
+        fn a_window_gives_the_last_copy_of_each_document_in_order(pieces in vec(vec(ids(), 0..30), 0..6), singly in 0usize..7) {
+            let (mut window, mut expected, mut copy) = (Window::default(), BTreeMap::new(), 0);
+            for ids in &pieces {
+                let mut piece = Vec::new();
+                for id in ids {
+                    copy += 1;
+                    let document = doc! { "_id": id, "copy": copy }.to_vec().unwrap();
+                    piece.extend(&document);
+                    expected.insert(DocumentKey::of_document(&document).unwrap().0.to_vec(), document);
+                }
+                window.push(piece.into()).unwrap();
+            }
+            let mut taken: Vec<Sorted> = (0..singly).map(|_| window.take_oldest()).collect();
+            prop_assert!(singly < pieces.len() || window.bytes() == 0);
+            taken.push(window.take_all());
+            let found = taken.iter().flat_map(Sorted::iter).map(|one| (one.key.to_vec(), one.document.to_vec()));
+            prop_assert_eq!(found.collect::<Vec<_>>(), Vec::from_iter(expected));
+        }
     }
 }

@@ -9,6 +9,7 @@
 //! be rolled back.
 
 pub mod begin;
+mod gather;
 pub mod listing;
 mod method;
 pub mod node;

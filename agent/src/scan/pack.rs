@@ -59,14 +59,14 @@ impl Packer {
     }
 
     /// Takes the next piece, and returns the slices that are complete now.
-    pub fn add(&mut self, piece: ScannedRun) -> Result<Vec<Packed>, BsonFault> {
-        self.window.push(piece.slice.payload.into())?;
-        self.waiting.push_back(piece.resume);
+    pub fn add(&mut self, run: ScannedRun) -> Result<Vec<Packed>, BsonFault> {
+        self.window.push_within(run.piece.reply, &run.piece.spans)?;
+        self.waiting.push_back(run.resume);
         let mut slices = Vec::new();
-        while (piece.last || self.window.bytes() > self.window_bytes)
+        while (run.last || self.window.bytes() > self.window_bytes)
             && let Some(after) = self.waiting.pop_front()
         {
-            let last = piece.last && self.waiting.is_empty();
+            let last = run.last && self.waiting.is_empty();
             self.writer.add(&self.window.take_oldest());
             if last || self.writer.open_bytes() >= self.slice_bytes {
                 self.writer.end_leaf();
@@ -115,7 +115,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::slicer::ClosedSlice;
+    use crate::source::Piece;
 
     /// The ids in each slice, and how many documents of the scan its position covers.
     fn packed(ids: &[i32], per_piece: usize, slice_bytes: usize, window_bytes: usize) -> Vec<(Vec<i32>, usize)> {
@@ -123,15 +123,9 @@ mod tests {
         let (mut read, mut slices) = (0, Vec::new());
         for piece in ids.chunks(per_piece).chain([&[][..]]) {
             read += piece.len() as i32;
-            let payload = piece
-                .iter()
-                .map(|id| rawdoc! { "_id": *id, "text": "x".repeat(1000) }.into_bytes());
-            let slice = ClosedSlice {
-                payload: payload.collect::<Vec<_>>().concat(),
-                count: piece.len() as u32,
-            };
             let (resume, last) = (doc! { "read": read }, piece.is_empty());
-            slices.extend(packer.add(ScannedRun { slice, resume, last }).unwrap());
+            let piece = Piece::of(piece.iter().map(|id| rawdoc! { "_id": *id, "text": "x".repeat(1000) }));
+            slices.extend(packer.add(ScannedRun { piece, resume, last }).unwrap());
         }
         assert_eq!(slices.iter().position(|slice| slice.last), Some(slices.len() - 1));
         let content = |slice: Packed| {
@@ -164,13 +158,9 @@ mod tests {
 
     #[test]
     fn long_ids_and_a_window_that_empties_at_once_give_no_larger_slices() {
-        let documents = (0..100).map(|n| rawdoc! { "_id": format!("{}{n}", "x".repeat(50_000)) }.into_bytes());
-        let slice = ClosedSlice {
-            payload: documents.flatten().collect(),
-            count: 100,
-        };
+        let documents = (0..100).map(|n| rawdoc! { "_id": format!("{}{n}", "x".repeat(50_000)) });
         let slices = Packer::new(doc! {}, 500_000, 0).add(ScannedRun {
-            slice,
+            piece: Piece::of(documents),
             resume: doc! {},
             last: true,
         });

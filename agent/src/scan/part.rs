@@ -13,11 +13,16 @@ use headwater_protocol::frame::{self, FrameError, FrameKind};
 use headwater_protocol::slices::SyncSliceHeader;
 use tokio::sync::{mpsc, watch};
 
+use super::gather::{Gathered, Gatherer};
 use super::node::ScanNode;
 use super::pack::{Packed, Packer};
 use super::plan::{Method, Part};
 use super::read::{self, ScannedRun};
 use crate::context::{StreamContext, StreamError};
+
+/// So many pieces wait, and are sealed together: about one reply of the server. Handing each to another thread by itself would
+/// wake a processor each time.
+const PIECES_AT_ONCE: usize = 5;
 
 /// One part to scan.
 #[derive(Debug)]
@@ -38,14 +43,6 @@ pub struct Job {
     pub document_bytes: u64,
     /// Whether it is sent as leaves, and not as plain documents.
     pub as_leaves: bool,
-}
-
-impl Job {
-    /// Into how many pieces the reader divides the documents of a slice. A piece that is sorted should fit into the cache of a
-    /// processor.
-    pub fn pieces_per_slice(&self) -> usize {
-        if self.as_leaves { 10 } else { 1 }
-    }
 }
 
 /// The first slice of part 0 fixes the plan of a collection. The other parts wait until it is stored.
@@ -118,8 +115,7 @@ pub async fn run(
 async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
     job.turn.wait().await;
     let turn = std::mem::replace(&mut job.turn, StartGate::Now);
-    // Each queue takes about a slice of memory.
-    let (pieces_in, pieces) = mpsc::channel(job.pieces_per_slice());
+    let (pieces_in, pieces) = mpsc::channel(PIECES_AT_ONCE);
     let (sealed_in, sealed) = mpsc::channel(1);
     let sealer = Sealer::new(ctx, &job);
     let (outcome, (), ()) = tokio::try_join!(
@@ -135,7 +131,13 @@ struct Sealer {
     name: String,
     /// The header of the next slice, without what depends on its content.
     next: SyncSliceHeader,
-    packer: Option<Packer>,
+    form: Form,
+}
+
+/// In which form a part is sent.
+enum Form {
+    Leaves(Box<Packer>),
+    Plain(Gatherer),
 }
 
 impl Sealer {
@@ -160,7 +162,10 @@ impl Sealer {
                 resume: Document::new(),
                 last: false,
             },
-            packer: job.as_leaves.then(packer),
+            form: match job.as_leaves {
+                true => Form::Leaves(Box::new(packer())),
+                false => Form::Plain(Gatherer::new(settings.slice_bytes)),
+            },
         }
     }
 
@@ -175,26 +180,38 @@ impl Sealer {
         header
     }
 
-    fn add(&mut self, piece: ScannedRun) -> Result<Vec<Sealed>, StreamError> {
-        let Some(packer) = &mut self.packer else {
-            let header = self.header(piece.slice.count, piece.resume, piece.last);
-            return Ok(vec![Sealed {
-                frame: frame::seal(FrameKind::SyncSlice, &header, &piece.slice.payload).map_err(unsealable)?,
-                documents: header.count.into(),
-                bytes: piece.slice.payload.len() as u64,
-            }]);
-        };
-        let slices = packer.add(piece).map_err(|fault| unusable(&self.name, fault))?;
-        let seal = |Packed { finished, resume, last }| {
-            let header = self.header(finished.documents, resume, last);
-            let leaves = vec![(header.collection, finished.leaves)];
-            Ok(Sealed {
-                frame: LeafSlice { header, leaves }.seal().map_err(unsealable)?,
-                documents: finished.documents.into(),
-                bytes: finished.bytes as u64,
-            })
-        };
-        slices.into_iter().map(seal).collect()
+    fn add(&mut self, runs: Vec<ScannedRun>) -> Result<Vec<Sealed>, StreamError> {
+        let mut sealed = Vec::new();
+        for run in runs {
+            let slices: Result<Vec<Sealed>, FrameError> = match &mut self.form {
+                Form::Plain(gatherer) => gatherer.add(run).into_iter().map(|one| self.plain(one)).collect(),
+                Form::Leaves(packer) => {
+                    let packed = packer.add(run).map_err(|fault| unusable(&self.name, fault))?;
+                    packed.into_iter().map(|one| self.leaves(one)).collect()
+                }
+            };
+            sealed.extend(slices.map_err(unsealable)?);
+        }
+        Ok(sealed)
+    }
+
+    fn plain(&mut self, Gathered { slice, resume, last }: Gathered) -> Result<Sealed, FrameError> {
+        let header = self.header(slice.count, resume, last);
+        Ok(Sealed {
+            frame: frame::seal(FrameKind::SyncSlice, &header, &slice.payload)?,
+            documents: slice.count.into(),
+            bytes: slice.payload.len() as u64,
+        })
+    }
+
+    fn leaves(&mut self, Packed { finished, resume, last }: Packed) -> Result<Sealed, FrameError> {
+        let header = self.header(finished.documents, resume, last);
+        let leaves = vec![(header.collection, finished.leaves)];
+        Ok(Sealed {
+            frame: LeafSlice { header, leaves }.seal()?,
+            documents: finished.documents.into(),
+            bytes: finished.bytes as u64,
+        })
     }
 }
 
@@ -217,16 +234,19 @@ async fn seal(
     mut pieces: mpsc::Receiver<ScannedRun>,
     sealed: mpsc::Sender<Sealed>,
 ) -> Result<(), StreamError> {
-    while let Some(piece) = pieces.recv().await {
+    loop {
+        let mut runs = Vec::new();
+        if pieces.recv_many(&mut runs, PIECES_AT_ONCE).await == 0 {
+            return Ok(());
+        }
         let slices;
-        (slices, sealer) = ctx.host.blocking(move || (sealer.add(piece), sealer)).await;
+        (slices, sealer) = ctx.host.blocking(move || (sealer.add(runs), sealer)).await;
         for slice in slices? {
             if sealed.send(slice).await.is_err() {
                 return Ok(());
             }
         }
     }
-    Ok(())
 }
 
 async fn ship(ctx: &StreamContext, mut sealed: mpsc::Receiver<Sealed>, turn: StartGate) -> Result<(), StreamError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bson::raw::cstr;
 use bson::{Document, RawDocument, RawDocumentBuf, rawdoc};
 use headwater_host::Backoff;
-use headwater_model::{Namespace, limits};
+use headwater_model::Namespace;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -14,21 +14,23 @@ use super::node::ScanNode;
 use super::part::{Job, Outcome};
 use super::plan::{DocumentCount, Method, ResumeToken, ScanPosition};
 use crate::context::{StreamContext, StreamError};
-use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::member::numbers;
-use crate::source::{Batch, Member, SourceError, privileges, uuid};
+use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
 
 /// Some documents of a part, and the position at which the scan continues after them.
 #[derive(Debug)]
 pub struct ScannedRun {
     /// The documents.
-    pub slice: ClosedSlice,
+    pub piece: Piece,
     /// The position after these documents; see [`mod@super::plan`].
     pub resume: Document,
     /// Whether this is the end of the part.
     pub last: bool,
 }
 
+/// Into how many pieces the documents of a slice are divided. A piece is sorted by itself, and should fit into the cache of a
+/// processor.
+const PIECES_PER_SLICE: usize = 10;
 /// The size of a batch. Server and driver copy each several times, which at their default of 16 MiB takes fresh memory and
 /// misses the processor's cache. This size still gives 400 MB/s at a round trip of 10 ms.
 const BATCH_BYTES: u64 = 4 << 20;
@@ -48,12 +50,12 @@ pub async fn run(
     job: Job,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
-    let piece_bytes = ctx.settings.slice_bytes.div_ceil(job.pieces_per_slice());
+    let piece_bytes = ctx.settings.slice_bytes.div_ceil(PIECES_PER_SLICE);
     let mut reader = Reader::new(job, piece_bytes, out);
     reader.has_start_at = numbers(&ctx.server_version) >= START_AT_SINCE;
     if let Some(views) = reader.job.views.take() {
-        for view in &views {
-            reader.take(view, None).await;
+        for view in views {
+            reader.send(Piece::of([view]), false).await;
         }
         reader.finish().await;
         return Ok(Outcome::Complete);
@@ -162,22 +164,17 @@ struct Reader {
     /// Whether the server is taken to know `$_startAt`.
     has_start_at: bool,
     counted: DocumentCount,
-    shipped: DocumentCount,
-    slicer: Slicer,
     piece_bytes: usize,
     out: mpsc::Sender<ScannedRun>,
 }
 
 impl Reader {
     fn new(job: Job, piece_bytes: usize, out: mpsc::Sender<ScannedRun>) -> Self {
-        let slicer = Slicer::new(piece_bytes, limits::SYNC_SLICE_MAX_BYTES);
         let (place, counted) = (job.part.place.clone(), job.part.counted);
         Reader {
             place,
             has_start_at: false,
             counted,
-            shipped: counted,
-            slicer,
             piece_bytes,
             out,
             job,
@@ -261,46 +258,25 @@ impl Reader {
     }
 
     async fn take_batch(&mut self, batch: &Batch, process: Option<&str>) -> Result<(), SourceError> {
-        let mut last = None;
-        let mut outcome = Ok(());
-        for document in batch.documents()? {
-            match document {
-                Ok(document) => {
-                    self.take(document, last).await;
-                    last = Some(document);
-                }
-                Err(error) => {
-                    outcome = Err(error);
-                    break;
-                }
-            }
+        let mut pieces = batch.pieces(self.piece_bytes)?;
+        let last = pieces.pop();
+        for piece in pieces {
+            self.send(piece, false).await;
         }
-        self.advance_past(last);
-        outcome?;
         if let (Some(process), Some(token)) = (process, batch.resume_token()) {
             let process = process.to_owned();
             self.place = ScanPosition::Natural(Some(ResumeToken { token, process }));
         }
+        if let Some(piece) = last {
+            self.send(piece, false).await;
+        }
         Ok(())
     }
 
-    /// Adds a document; `before` is the previous one, if it came in the same batch.
-    async fn take(&mut self, document: &RawDocument, before: Option<&RawDocument>) {
-        if let Some(slice) = self.slicer.close_if_full(document.as_bytes().len()) {
-            self.advance_past(before);
-            self.send(slice, false).await;
-        }
-        self.counted.documents += 1;
-        self.counted.bytes += document.as_bytes().len() as u64;
-        if let Some(slice) = self.slicer.add(document.as_bytes()) {
-            self.advance_past(Some(document));
-            self.send(slice, false).await;
-        }
-    }
-
-    /// Moves the position after this document; only when scanning by `_id`.
-    fn advance_past(&mut self, document: Option<&RawDocument>) {
-        if let (Method::Ranges(_), Some(document)) = (&self.job.part.method, document)
+    /// Moves the position after a piece; only when scanning by `_id`.
+    fn advance_past(&mut self, piece: &Piece) {
+        if let Method::Ranges(_) = &self.job.part.method
+            && let Some(Ok(document)) = piece.documents().next_back().map(RawDocument::from_bytes)
             && let Ok(Some(id)) = document.get("_id")
         {
             let mut place = RawDocumentBuf::new();
@@ -312,11 +288,7 @@ impl Reader {
     }
 
     async fn finish(&mut self) {
-        let slice = self.slicer.close().unwrap_or(ClosedSlice {
-            payload: Vec::new(),
-            count: 0,
-        });
-        self.send(slice, true).await;
+        self.send(Piece::default(), true).await;
     }
 
     /// Reads everything again, in slices with new numbers. Documents that come twice are harmless: the later one counts.
@@ -327,12 +299,13 @@ impl Reader {
         };
     }
 
-    async fn send(&mut self, slice: ClosedSlice, last: bool) {
-        self.shipped.documents += u64::from(slice.count);
-        self.shipped.bytes += slice.payload.len() as u64;
-        let resume = self.job.part.resume(&self.place, self.shipped);
+    async fn send(&mut self, piece: Piece, last: bool) {
+        self.advance_past(&piece);
+        self.counted.documents += piece.spans.len() as u64;
+        self.counted.bytes += piece.bytes as u64;
+        let resume = self.job.part.resume(&self.place, self.counted);
         // A piece with a huge document waits for as much space as several usual ones would take.
-        let space = (slice.payload.len() / self.piece_bytes).clamp(1, self.out.max_capacity());
+        let space = (piece.bytes / self.piece_bytes).clamp(1, self.out.max_capacity());
         match self
             .out
             .reserve_many(space)
@@ -340,7 +313,7 @@ impl Reader {
             .ok()
             .and_then(|mut space| space.next())
         {
-            Some(place) => place.send(ScannedRun { slice, resume, last }),
+            Some(place) => place.send(ScannedRun { piece, resume, last }),
             // The steps after this one failed, and their error is about to end it.
             None => std::future::pending().await,
         }

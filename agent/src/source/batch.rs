@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bson::{RawArray, RawDocument, RawDocumentBuf};
-use headwater_oplog::raw;
+use bytes::Bytes;
+use headwater_block::sort::{Span, spanned};
+use headwater_oplog::raw::{self, BsonFault, Element};
 
-use super::connect::{Replies, Reply};
+use super::connect::Replies;
 use super::error::SourceError;
 use super::member::Member;
 
@@ -18,7 +20,18 @@ pub struct Batches {
 
 /// One reply of a cursor.
 pub struct Batch {
-    reply: Reply,
+    reply: Bytes,
+}
+
+/// Consecutive documents of one reply. They are not copied out of it.
+#[derive(Debug, Default)]
+pub struct Piece {
+    /// The reply.
+    pub reply: Bytes,
+    /// Where the documents lie in it.
+    pub spans: Vec<Span>,
+    /// Their bytes.
+    pub bytes: usize,
 }
 
 impl Batches {
@@ -31,7 +44,9 @@ impl Batches {
     pub async fn next(&mut self) -> Result<Option<Batch>, SourceError> {
         match tokio::time::timeout(self.timeout, self.replies.next()).await {
             Ok(None) => Ok(None),
-            Ok(Some(Ok(reply))) => Ok(Some(Batch { reply })),
+            Ok(Some(Ok(reply))) => Ok(Some(Batch {
+                reply: Bytes::from_owner(reply),
+            })),
             Ok(Some(Err(error))) => Err(error),
             Err(_) => Err(SourceError::Lost(format!(
                 "{} did not answer within {} s",
@@ -45,25 +60,43 @@ impl Batches {
 impl Batch {
     /// The bytes of the whole reply.
     pub fn bytes(&self) -> u64 {
-        self.reply.document().as_bytes().len() as u64
+        self.reply.len() as u64
     }
 
     /// The documents, in order.
     pub fn documents(&self) -> Result<impl Iterator<Item = Result<&RawDocument, SourceError>>, SourceError> {
-        Ok(raw::elements(self.slices()?.as_bytes()).map(|item| {
-            let document = item.map_err(SourceError::answer)?.document();
-            let document =
-                document.ok_or_else(|| SourceError::answer("a batch holds something other than documents"))?;
-            RawDocument::from_bytes(document).map_err(SourceError::answer)
-        }))
+        let elements = raw::elements(self.slices()?.as_bytes());
+        Ok(elements.map(|item| RawDocument::from_bytes(document(item)?).map_err(SourceError::answer)))
+    }
+
+    /// The documents, in pieces of at most `most` bytes or a single document. No piece is empty.
+    pub fn pieces(&self, most: usize) -> Result<Vec<Piece>, SourceError> {
+        let (mut pieces, mut spans, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut close = |spans: Vec<Span>, bytes: usize| {
+            let reply = self.reply.clone();
+            pieces.extend((bytes > 0).then_some(Piece { reply, spans, bytes }));
+        };
+        for item in raw::elements(self.slices()?.as_bytes()) {
+            let document = document(item)?;
+            if bytes + document.len() > most {
+                let next = Vec::with_capacity(spans.len());
+                close(std::mem::replace(&mut spans, next), std::mem::take(&mut bytes));
+            }
+            let start = document.as_ptr().addr() - self.reply.as_ptr().addr();
+            spans.push(start as u32..(start + document.len()) as u32);
+            bytes += document.len();
+        }
+        close(spans, bytes);
+        Ok(pieces)
+    }
+
+    fn cursor(&self) -> Result<&RawDocument, SourceError> {
+        let reply = RawDocument::from_bytes(&self.reply).map_err(SourceError::answer)?;
+        reply.get_document("cursor").map_err(SourceError::answer)
     }
 
     fn slices(&self) -> Result<&RawArray, SourceError> {
-        let cursor = self
-            .reply
-            .document()
-            .get_document("cursor")
-            .map_err(SourceError::answer)?;
+        let cursor = self.cursor()?;
         let batch = cursor
             .get_array("firstBatch")
             .or_else(|_| cursor.get_array("nextBatch"));
@@ -72,7 +105,32 @@ impl Batch {
 
     /// The position after this batch in natural order, if the command asked for it.
     pub fn resume_token(&self) -> Option<RawDocumentBuf> {
-        let cursor = self.reply.document().get_document("cursor").ok()?;
-        Some(cursor.get_document("postBatchResumeToken").ok()?.to_owned())
+        let token = self.cursor().ok()?.get_document("postBatchResumeToken");
+        token.ok().map(ToOwned::to_owned)
+    }
+}
+
+#[inline(always)]
+fn document<'a>(item: Result<Element<'a>, BsonFault>) -> Result<&'a [u8], SourceError> {
+    let document = item.map_err(SourceError::answer)?.document();
+    document.ok_or_else(|| SourceError::answer("a batch holds something other than documents"))
+}
+
+impl Piece {
+    /// A copy of these documents.
+    pub fn of(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Piece {
+        let (mut reply, mut spans) = (Vec::new(), Vec::new());
+        for document in documents {
+            let start = reply.len() as u32;
+            reply.extend_from_slice(document.as_bytes());
+            spans.push(start..reply.len() as u32);
+        }
+        let (bytes, reply) = (reply.len(), reply.into());
+        Piece { reply, spans, bytes }
+    }
+
+    /// The documents, in order.
+    pub fn documents(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.spans.iter().map(|span| spanned(&self.reply, span))
     }
 }

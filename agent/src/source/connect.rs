@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bson::{Document, RawDocument, RawDocumentBuf};
+use bson::{Document, RawDocumentBuf};
 use std::sync::Arc;
 
 use super::error::SourceError;
@@ -63,12 +63,11 @@ pub enum Reply {
     Made(RawDocumentBuf),
 }
 
-impl Reply {
-    /// The whole reply.
-    pub fn document(&self) -> &RawDocument {
+impl AsRef<[u8]> for Reply {
+    fn as_ref(&self) -> &[u8] {
         match self {
-            Reply::Driver(reply) => reply.as_raw_document(),
-            Reply::Made(reply) => reply,
+            Reply::Driver(reply) => reply.as_raw_document().as_bytes(),
+            Reply::Made(reply) => reply.as_bytes(),
         }
     }
 }

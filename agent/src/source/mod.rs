@@ -21,7 +21,7 @@ use bson::Binary;
 use bson::spec::BinarySubtype;
 use headwater_model::{CollectionUuid, Ts};
 
-pub use batch::{Batch, Batches};
+pub use batch::{Batch, Batches, Piece};
 pub use connect::{Connect, Replies, Servers, Target};
 pub use error::SourceError;
 pub use hello::Hello;
