@@ -5,14 +5,25 @@ use std::cell::RefCell;
 use std::io;
 
 use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::CParameter;
 
 /// The default of zstd is 3. Level 1 is twice as fast on documents and only a few per cent larger, and compression must slow down
 /// neither reading the source nor writing blocks.
 const LEVEL: i32 = 1;
 
+/// The shortest match that level 1 looks for in files. In inputs of the size of a block it would take 5 or 6 bytes, which makes
+/// text 3 to 5 % smaller and takes 10 to 25 % longer.
+const MIN_MATCH: u32 = 7;
+
 thread_local! {
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
+}
+
+fn compressor() -> io::Result<Compressor<'static>> {
+    let mut compressor = Compressor::new(LEVEL)?;
+    compressor.set_parameter(CParameter::MinMatch(MIN_MATCH))?;
+    Ok(compressor)
 }
 
 /// Appends bytes compressed. Returns `false` and appends nothing if that would not make them shorter.
@@ -25,7 +36,7 @@ pub fn append(out: &mut Vec<u8>, raw: &[u8]) -> bool {
     // is correct, too.
     let packed = COMPRESSOR.with_borrow_mut(|kept| match kept {
         Some(compressor) => compressor.compress_to_buffer(raw, &mut end),
-        None => kept.insert(Compressor::new(LEVEL)?).compress_to_buffer(raw, &mut end),
+        None => kept.insert(compressor()?).compress_to_buffer(raw, &mut end),
     });
     *out = end.into_inner();
     let shorter = packed.is_ok_and(|len| len < raw.len());
