@@ -14,6 +14,7 @@
 //!
 //! Every format here is described in the file that writes it, and has a test with fixed bytes.
 
+pub mod aligned;
 pub mod backend;
 pub mod block_id;
 pub mod blocks;

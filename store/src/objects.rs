@@ -152,6 +152,11 @@ pub struct ObjectMeta {
 pub trait Objects: Send + Sync + 'static {
     /// Writes an object that must not exist yet.
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError>;
+    /// Like [`Objects::put_new`] for a large object that is not about to be read. A directory writes it past the page cache, and
+    /// without a copy if it begins at a multiple of [`crate::aligned::ALIGNMENT`]. A wrapper passes the call on.
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
     /// Writes an object, replacing an existing one: readers see either the old or the new bytes, whole.
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError>;
     /// Reads a whole object.

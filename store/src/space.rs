@@ -73,18 +73,24 @@ impl SpaceMonitor {
     pub fn new(objects: Arc<dyn Objects>, space: Space) -> Self {
         SpaceMonitor { objects, space }
     }
-}
 
-#[async_trait]
-impl Objects for SpaceMonitor {
-    async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        let size = bytes.len();
-        let outcome = self.objects.put_new(key, bytes).await;
+    fn created(&self, key: &str, size: usize, outcome: Result<Put, StoreError>) -> Result<Put, StoreError> {
         // If the object existed already, nothing was written.
         if !matches!(outcome, Ok(Put::Exists)) {
             self.space.record(key, size, &outcome);
         }
         outcome
+    }
+}
+
+#[async_trait]
+impl Objects for SpaceMonitor {
+    async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.created(key, bytes.len(), self.objects.put_new(key, bytes).await)
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.created(key, bytes.len(), self.objects.put_new_uncached(key, bytes).await)
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

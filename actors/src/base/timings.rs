@@ -81,6 +81,10 @@ impl Objects for TimedObjects {
         self.timed("put", self.inner.put_new(key, bytes)).await
     }
 
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.timed("put", self.inner.put_new_uncached(key, bytes)).await
+    }
+
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
         self.timed("put", self.inner.put(key, bytes)).await
     }

@@ -61,6 +61,10 @@ impl Objects for SplitObjects {
         self.of(key).put_new(key, bytes).await
     }
 
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.of(key).put_new_uncached(key, bytes).await
+    }
+
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
         self.of(key).put(key, bytes).await
     }

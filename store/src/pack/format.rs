@@ -16,10 +16,11 @@
 
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use headwater_block::stored;
 use headwater_model::BlockId;
 
+use crate::aligned;
 use crate::block_id::BlockNaming;
 
 const OPENING: [u8; 8] = *b"HWPACK\x01\x00";
@@ -77,7 +78,7 @@ pub fn unpack_block(naming: &BlockNaming, id: BlockId, stored: &Bytes) -> Result
 /// have 32 bits.
 pub fn write<'a>(blocks: impl Iterator<Item = (BlockId, &'a Bytes)> + Clone) -> (Bytes, Vec<Entry>) {
     let rest: usize = blocks.clone().map(|(_, stored)| stored.len() + ENTRY).sum();
-    let mut out = BytesMut::with_capacity(OPENING.len() + rest + TAIL);
+    let mut out = aligned::buffer(OPENING.len() + rest + TAIL);
     out.put_slice(&OPENING);
     let mut entries = Vec::new();
     for (id, stored) in blocks {

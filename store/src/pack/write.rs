@@ -7,6 +7,15 @@ use headwater_model::{BlockId, Epoch};
 use super::{Inner, format, open};
 use crate::objects::{Objects, Put, StoreError};
 
+/// When the blocks of a pack will be read.
+#[derive(Clone, Copy)]
+enum Use {
+    /// The next compaction reads the layers of a head.
+    Soon,
+    /// The merge of an initial sync reads few of its leaves, and they would displace everything else in the page cache.
+    Later,
+}
+
 /// Makes the closed pack durable, unless it is already. After an error it is still pending.
 pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
     let Some((sequence, blocks)) = inner.state().closed(number) else {
@@ -16,7 +25,10 @@ pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
     inner.state().gathered(&pack, &entries);
-    let key = store(inner, &pack, sequence, || inner.state().next_sequence(number)).await?;
+    let key = store(inner, &pack, Use::Soon, sequence, || {
+        inner.state().next_sequence(number)
+    })
+    .await?;
     inner.state().written(number, key, &entries);
     Ok(())
 }
@@ -27,16 +39,25 @@ pub async fn write_alone(inner: &Inner, blocks: Vec<(BlockId, Bytes)>) -> Result
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
     let next = || inner.state().take_sequence();
-    let key = store(inner, &pack, next(), next).await?;
+    let key = store(inner, &pack, Use::Later, next(), next).await?;
     inner.state().load_written(key, &entries);
     Ok(())
 }
 
 /// Stores a pack under the first of these sequence numbers that no other pack has, and returns its key.
-async fn store(inner: &Inner, pack: &Bytes, mut sequence: u64, next: impl Fn() -> u64) -> Result<String, StoreError> {
+async fn store(
+    inner: &Inner,
+    pack: &Bytes,
+    usage: Use,
+    mut sequence: u64,
+    next: impl Fn() -> u64,
+) -> Result<String, StoreError> {
     loop {
         let key = open::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
-        let put = inner.objects.put_new(&key, pack.clone()).await?;
+        let put = match usage {
+            Use::Soon => inner.objects.put_new(&key, pack.clone()).await?,
+            Use::Later => inner.objects.put_new_uncached(&key, pack.clone()).await?,
+        };
         if put == Put::Created || is_ours(inner.objects.as_ref(), &key, pack).await? {
             return Ok(key);
         }

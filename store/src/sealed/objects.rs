@@ -67,6 +67,13 @@ impl SealedObjects {
         lengths.insert(hash(name), sealed);
     }
 
+    fn created(&self, name: &str, sealed: usize, put: Put) -> Put {
+        if put == Put::Created {
+            self.remember(name, sealed as u64);
+        }
+        put
+    }
+
     fn remembered(&self, name: &str) -> Option<u64> {
         self.lengths().get(&hash(name)).copied()
     }
@@ -98,12 +105,12 @@ impl SealedObjects {
 impl Objects for SealedObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
         let sealed = self.seal(key, &bytes)?;
-        let len = sealed.len() as u64;
-        let put = self.objects.put_new(key, sealed).await?;
-        if put == Put::Created {
-            self.remember(key, len);
-        }
-        Ok(put)
+        Ok(self.created(key, sealed.len(), self.objects.put_new(key, sealed).await?))
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        let sealed = self.seal(key, &bytes)?;
+        Ok(self.created(key, sealed.len(), self.objects.put_new_uncached(key, sealed).await?))
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

@@ -21,6 +21,9 @@ use parking_lot::Mutex;
 use super::leftovers::Scratch;
 use crate::objects::{ObjectMeta, Put, StoreError, check_key};
 
+/// Writes all bytes to a new file.
+type WriteAll = fn(&mut File, &[u8]) -> io::Result<()>;
+
 /// The files of a directory store.
 pub struct Disk {
     root: PathBuf,
@@ -102,13 +105,13 @@ impl Disk {
     }
 
     /// See [`crate::objects::Objects::put_new`].
-    pub fn put_new(&self, key: &str, bytes: &[u8]) -> Result<Put, StoreError> {
+    pub fn put_new(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<Put, StoreError> {
         let target = self.root.join(key);
         let folder = self.open_folder(key, &self.folder_of(key, &target)?)?;
         let put = if self.is_object(key, &target)? {
             Put::Exists
         } else {
-            let temporary = self.write_temporary(key, bytes)?;
+            let temporary = self.write_temporary(key, bytes, write)?;
             let linked = fs::hard_link(&temporary, &target);
             let _ = fs::remove_file(&temporary);
             match linked {
@@ -127,7 +130,7 @@ impl Disk {
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let target = self.root.join(key);
         let folder = self.open_folder(key, &self.folder_of(key, &target)?)?;
-        let temporary = self.write_temporary(key, bytes)?;
+        let temporary = self.write_temporary(key, bytes, File::write_all)?;
         if let Err(error) = fs::rename(&temporary, &target) {
             let _ = fs::remove_file(&temporary);
             return Err(write_error(key, &error));
@@ -232,21 +235,21 @@ impl Disk {
         }
     }
 
-    fn write_temporary(&self, key: &str, bytes: &[u8]) -> Result<PathBuf, StoreError> {
-        match self.write_scratch(bytes) {
+    fn write_temporary(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<PathBuf, StoreError> {
+        match self.write_scratch(bytes, write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 tracing::warn!("another program removed the store's folder for temporary files; creating it again");
-                self.scratch.renew().and_then(|()| self.write_scratch(bytes))
+                self.scratch.renew().and_then(|()| self.write_scratch(bytes, write))
             }
             written => written,
         }
         .map_err(|error| write_error(key, &error))
     }
 
-    fn write_scratch(&self, bytes: &[u8]) -> io::Result<PathBuf> {
+    fn write_scratch(&self, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
         let path = self.scratch.path(self.written.fetch_add(1, Ordering::Relaxed));
         let written = File::create_new(&path).and_then(|mut file| {
-            file.write_all(bytes)?;
+            write(&mut file, bytes)?;
             file.sync_all()
         });
         if written.is_err() {

@@ -4,10 +4,12 @@
 //! object stores that promises this for local files, hence this implementation. The file system must support hard
 //! links.
 
+mod direct;
 mod disk;
 mod leftovers;
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -81,7 +83,13 @@ async fn twice<T, F: Future<Output = io::Result<T>>>(read: impl Fn() -> F) -> io
 #[async_trait]
 impl Objects for DirectoryObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.run(key, move |disk, key| disk.put_new(key, &bytes)).await
+        self.run(key, move |disk, key| disk.put_new(key, &bytes, File::write_all))
+            .await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.run(key, move |disk, key| disk.put_new(key, &bytes, direct::write_all))
+            .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
