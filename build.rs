@@ -1,4 +1,4 @@
-//! Links `src/arenas.c` into the binary: a setting of glibc that safe Rust cannot reach.
+//! Links `src/arenas.c` into the binary: settings of glibc that safe Rust cannot reach.
 
 fn main() {
     println!("cargo::rerun-if-changed=src/arenas.c");
