@@ -3,12 +3,23 @@
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use futures::future::try_join_all;
+use headwater_model::limits;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 
 use crate::collection::Layer;
 use crate::error::HeadError;
 use crate::tree::{Entry, Node};
+
+/// Which leaves an audit reads.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    /// One in so many; 1 for all.
+    pub one_in: u64,
+    /// The number of the first leaf. If all collections began at 0, every small one would be read whole.
+    pub offset: u64,
+}
 
 /// The result of an audit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,42 +40,48 @@ impl AddAssign for Audited {
     }
 }
 
-/// Reads every interior node of a layer, checks that the blockstore has every leaf, and reads every `one_in`-th leaf
-/// (1: all). It is an error if the counts of parents and children differ.
-pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, one_in: u64) -> Result<Audited, HeadError> {
-    let mut audited = Audited::default();
+/// Reads every interior node of a layer, checks that the blockstore has every leaf, and reads those of the sample.
+/// It is an error if the counts of parents and children differ.
+pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sample) -> Result<Audited, HeadError> {
+    let (mut audited, mut reads) = (Audited::default(), Vec::new());
     // The nodes still to visit; at most one node's children per level.
     let mut left = vec![(layer.root.level, layer.root.entry())];
     while let Some((level, entry)) = left.pop() {
-        if level == 0 {
-            leaf(blocks, &entry, one_in, &mut audited).await?;
+        if level > 0 {
+            let fault = |fault| HeadError::Node { id: entry.id, fault };
+            if let Node::Interior(node) = Node::decode(blocks.get(entry.id).await?, level).map_err(fault)? {
+                let below: u64 = node.children.iter().map(|child| child.records).sum();
+                agree(&entry, below)?;
+                left.extend(node.children.into_iter().map(|child| (level - 1, child)));
+            }
             continue;
         }
-        let fault = |fault| HeadError::Node { id: entry.id, fault };
-        if let Node::Interior(node) = Node::decode(blocks.get(entry.id).await?, level).map_err(fault)? {
-            let below: u64 = node.children.iter().map(|child| child.records).sum();
-            agree(&entry, below)?;
-            left.extend(node.children.into_iter().map(|child| (level - 1, child)));
+        if !blocks.contains(entry.id) {
+            return Err(StoreError::NotFound(format!("block {}", entry.id)).into());
         }
+        audited.records += entry.records;
+        if (sample.offset + audited.leaves).is_multiple_of(sample.one_in.max(1)) {
+            // At most one large leaf is in memory.
+            let is_large = entry.bytes > limits::LEAF_MAX_BYTES as u64;
+            reads.push(read_leaf(blocks, entry));
+            audited.leaves_read += 1;
+            if is_large || reads.len() == limits::VALIDATE_LEAVES_AT_ONCE {
+                try_join_all(reads.drain(..)).await?;
+            }
+        }
+        audited.leaves += 1;
     }
+    try_join_all(reads).await?;
     agree(&layer.root.entry(), audited.records)?;
     Ok(audited)
 }
 
-async fn leaf(blocks: &Arc<dyn Blocks>, entry: &Entry, one_in: u64, audited: &mut Audited) -> Result<(), HeadError> {
-    if !blocks.contains(entry.id) {
-        return Err(StoreError::NotFound(format!("block {}", entry.id)).into());
+async fn read_leaf(blocks: &Arc<dyn Blocks>, entry: Entry) -> Result<(), HeadError> {
+    let fault = |fault| HeadError::Node { id: entry.id, fault };
+    match Node::decode(blocks.get(entry.id).await?, 0).map_err(fault)? {
+        Node::Leaf(leaf) => agree(&entry, leaf.len() as u64),
+        Node::Interior(_) => Ok(()),
     }
-    if audited.leaves.is_multiple_of(one_in.max(1)) {
-        let fault = |fault| HeadError::Node { id: entry.id, fault };
-        if let Node::Leaf(leaf) = Node::decode(blocks.get(entry.id).await?, 0).map_err(fault)? {
-            agree(entry, leaf.len() as u64)?;
-        }
-        audited.leaves_read += 1;
-    }
-    audited.leaves += 1;
-    audited.records += entry.records;
-    Ok(())
 }
 
 fn agree(entry: &Entry, records: u64) -> Result<(), HeadError> {
@@ -87,6 +104,10 @@ mod tests {
     use crate::test_support::block_on;
     use crate::tree::TreeWriter;
 
+    fn one_in(one_in: u64, offset: u64) -> Sample {
+        Sample { one_in, offset }
+    }
+
     async fn tree(blocks: &Arc<MemoryBlocks>, records: u32) -> Layer {
         let mut writer = TreeWriter::new(blocks.clone());
         for n in 0..records {
@@ -106,11 +127,16 @@ mod tests {
             let memory = Arc::new(MemoryBlocks::new());
             let blocks: Arc<dyn Blocks> = memory.clone();
             let tree = tree(&memory, 10_000).await;
-            let all = layer(&blocks, &tree, 1).await.unwrap();
+            let all = layer(&blocks, &tree, one_in(1, 0)).await.unwrap();
             assert_eq!((all.records, all.leaves_read), (10_000, all.leaves));
-            let some = layer(&blocks, &tree, 4).await.unwrap();
+            let some = layer(&blocks, &tree, one_in(4, 0)).await.unwrap();
             assert_eq!((some.records, some.leaves), (all.records, all.leaves));
             assert_eq!(some.leaves_read, all.leaves.div_ceil(4));
+            let small = self::tree(&memory, 1).await;
+            for (offset, read) in [(0, 1), (1, 0), (3, 0), (4, 1)] {
+                let audited = layer(&blocks, &small, one_in(4, offset)).await.unwrap();
+                assert_eq!((audited.records, audited.leaves_read), (1, read));
+            }
         });
     }
 
@@ -130,7 +156,7 @@ mod tests {
             }
             let blocks: Arc<dyn Blocks> = elsewhere;
             assert!(matches!(
-                layer(&blocks, &tree, u64::MAX).await,
+                layer(&blocks, &tree, one_in(u64::MAX, 0)).await,
                 Err(HeadError::Store(StoreError::NotFound(_)))
             ));
         });
@@ -143,7 +169,10 @@ mod tests {
             let blocks: Arc<dyn Blocks> = memory.clone();
             let mut tree = tree(&memory, 1000).await;
             tree.root.records += 1;
-            assert!(matches!(layer(&blocks, &tree, 1).await, Err(HeadError::Count { .. })));
+            assert!(matches!(
+                layer(&blocks, &tree, one_in(1, 0)).await,
+                Err(HeadError::Count { .. })
+            ));
         });
     }
 }

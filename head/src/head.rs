@@ -25,7 +25,7 @@ use headwater_protocol::agent::CollectionMeta;
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
-use crate::audit::{self, Audited};
+use crate::audit::{self, Audited, Sample};
 use crate::build::Built;
 use crate::catalog;
 use crate::collection::{Collection, Definition, Tally};
@@ -350,11 +350,11 @@ impl Head {
     }
 
     /// Verifies that the collection's layers are complete in the blockstore: reads every interior node, checks that
-    /// every leaf exists, and reads one in `one_in` leaves. Tables in memory are not checked.
-    pub async fn audit(&self, uuid: CollectionUuid, one_in: u64) -> Result<Audited, HeadError> {
+    /// every leaf exists, and reads a sample of the leaves. Tables in memory are not checked.
+    pub async fn audit(&self, uuid: CollectionUuid, sample: Sample) -> Result<Audited, HeadError> {
         let mut audited = Audited::default();
         for layer in self.known(uuid)?.layers() {
-            audited += audit::layer(&self.blocks, layer, one_in).await?;
+            audited += audit::layer(&self.blocks, layer, sample).await?;
         }
         Ok(audited)
     }

@@ -31,7 +31,7 @@ mod stack;
 pub mod tree;
 mod yield_budget;
 
-pub use audit::Audited;
+pub use audit::{Audited, Sample};
 pub use build::{Builder, Built, SlicePayload, SortedRun};
 pub use collection::Collection;
 pub use compact::{CompactionJob, CompactionResult, MissingDocument};

@@ -122,6 +122,8 @@ pub const BUILD_RUNS_AT_ONCE: usize = 2;
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
 /// Collections that it reads at once, so that thousands of small ones do not each wait for the store. Each holds a block.
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
+/// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
+pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use headwater_cluster::Command;
 use headwater_cluster::ReplicaSet;
-use headwater_head::{Head, MissingDocument};
+use headwater_head::{Head, MissingDocument, Sample};
 use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
 use tokio::time::Instant;
 
@@ -312,13 +312,14 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 }
 
 /// Validates a head: reads every node above the leaves, requires every leaf to exist, and compares the counts from the
-/// leaves up to the catalog. Of the leaves it reads at most [`limits::VALIDATE_READ_BYTES`], which is everything in a
+/// leaves up to the catalog. Of the leaves it reads about [`limits::VALIDATE_READ_BYTES`], which is everything in a
 /// small replica set. Reading all leaves would cost as much as the sync, and later checks do it; each block is named by
 /// the hash of its content, and its pack was synced to disk.
 async fn validate_head(head: &Head) -> Result<(), Fault> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
-    let audits = stream::iter(head.collections()).map(|one| async move { (one, head.audit(one.uuid(), one_in).await) });
+    let audits = stream::iter(head.collections().zip(0..))
+        .map(|(one, offset)| async move { (one, head.audit(one.uuid(), Sample { one_in, offset }).await) });
     let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
     while let Some((collection, audited)) = audits.next().await {
         let audited = audited?;
