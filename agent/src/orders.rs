@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::AbortHandle;
 use headwater_host::Host;
@@ -12,6 +13,7 @@ use headwater_protocol::agent::{
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::http::Http;
 use crate::service_client::{HttpTransport, InvalidService, Service};
@@ -206,6 +208,11 @@ async fn follow(
     let rate = Arc::new(SharedRate::new(settings.read_rate));
     let mut heard = false;
     loop {
+        // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
+        // late answer could put at risk.
+        let is_idle = heard && streams.is_empty();
+        let wait = if is_idle { settings.orders_every } else { Duration::ZERO };
+        let asked = Instant::now();
         let request = OrdersRequest {
             agent: settings.agent_id.clone(),
             host: settings.host_name.clone(),
@@ -214,6 +221,7 @@ async fn follow(
             clusters: reports.clusters(),
             tried: reports.all_tried(),
             scope: BTreeSet::new(),
+            wait_ms: wait.as_millis() as u64,
         };
         match service.orders(&request).await {
             Ok(reply) => {
@@ -259,7 +267,11 @@ async fn follow(
                 refusal.message
             ),
         }
-        tokio::time::sleep(settings.orders_every).await;
+        if heard && streams.is_empty() && !is_idle {
+            // The agent has just become idle, and begins to wait.
+            continue;
+        }
+        tokio::time::sleep(settings.orders_every - asked.elapsed().min(wait)).await;
     }
 }
 

@@ -46,7 +46,9 @@ pub async fn run(
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let started = tokio::time::Instant::now();
-        let end = stream.run().await;
+        let Err(end) = stream.open_stream().await else {
+            continue;
+        };
         if started.elapsed() > Duration::from_secs(10) {
             backoff.reset();
         }
@@ -99,18 +101,13 @@ struct Stream {
 }
 
 impl Stream {
-    async fn run(&mut self) -> StreamError {
-        match self.open_stream().await {
-            Ok(never) => match never {},
-            Err(end) => end,
-        }
-    }
-
-    async fn open_stream(&mut self) -> Result<Infallible, StreamError> {
+    /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
+    async fn open_stream(&mut self) -> Result<(), StreamError> {
         let source = Source::connect(&*self.connect, &self.order.uri, self.settings.source_timeout).await?;
         let (node, hello) = source.reader().await?;
         if self.order.member.is_none() && (hello.router || hello.config_server) {
-            return self.inspect_cluster(&source).await;
+            let Err(end) = self.inspect_cluster(&source).await;
+            return Err(end);
         }
         let set = self.named(&hello)?;
         if let Some(fault) = privileges::check(&node).await? {
@@ -216,7 +213,7 @@ impl Stream {
 }
 
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
-async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<Infallible, StreamError> {
+async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
     let begun = reply.sync.as_ref().map(|sync| sync.begun.as_ref());
     let initial_sync = async {
         match begun {
@@ -237,7 +234,7 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<Infallible, S
     let polling = poll::run(&ctx);
     tokio::select! {
         end = initial_sync => end,
-        end = tailing => end,
-        end = polling => end,
+        end = tailing => end.map(|never| match never {}),
+        end = polling => end.map(|never| match never {}),
     }
 }

@@ -77,6 +77,9 @@ pub const OPLOG_SLICE_MAX_AGE_MS: u64 = 200;
 /// The same for a store that bills every request: at Amazon, two writes a second from a busy source cost 26 $ a month,
 /// and five cost 65 $.
 pub const OPLOG_SLICE_MAX_AGE_BILLED_MS: u64 = 500;
+/// The longest that a daemon holds back an empty answer to a request for orders. An agent gives a daemon three seconds, of which
+/// the leader may take half.
+pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
 /// The largest frame that the service accepts in a request: header and compressed payload.
 pub const FRAME_MAX_BYTES: usize = 64 * MIB;
 /// The most BSON that one frame may decompress to; protects against compression bombs.

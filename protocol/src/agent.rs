@@ -44,6 +44,9 @@ pub struct OrdersRequest {
     /// the agent sends.
     #[serde(default)]
     pub scope: BTreeSet<DeploymentName>,
+    /// How long the service may hold back an empty answer, in milliseconds. It answers as soon as there is an order.
+    #[serde(default)]
+    pub wait_ms: u64,
 }
 
 /// A sharded cluster as its config servers describe it.

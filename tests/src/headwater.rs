@@ -304,11 +304,29 @@ impl Headwater {
         Ok(serde_json::from_str(&self.get_with("/api/v1/status", &key).await?)?)
     }
 
+    /// Sends a request for orders as an agent does.
+    pub async fn orders_by_http(&self, request: &Value) -> Result<Value> {
+        let (key, body) = (
+            std::fs::read_to_string(self.node_folder().join("agent.key"))?,
+            request.to_string(),
+        );
+        let (key, length) = (key.trim(), body.len());
+        let headers =
+            format!("authorization: Bearer {key}\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n");
+        Ok(serde_json::from_str(
+            &self.request("POST /agent/v1/orders", &headers, &body).await?,
+        )?)
+    }
+
     async fn get_with(&self, path: &str, headers: &str) -> Result<String> {
+        self.request(&format!("GET {path}"), headers, "").await
+    }
+
+    async fn request(&self, route: &str, headers: &str, body: &str) -> Result<String> {
         let service = self.service();
         let address = service.strip_prefix("http://").context("no address")?;
         let mut stream = TcpStream::connect(address).await?;
-        let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n{headers}connection: close\r\n\r\n");
+        let request = format!("{route} HTTP/1.0\r\nhost: {address}\r\n{headers}connection: close\r\n\r\n{body}");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;

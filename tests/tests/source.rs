@@ -209,3 +209,32 @@ async fn writes_that_no_majority_confirms_are_reported_and_backed_up_later() -> 
     let over = |status: &Value| set_of(status)?["problem"].is_null().then_some(());
     headwater.until("the end of the problem", &["status"], over).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_agent_gets_its_first_order_in_the_answer_that_it_waits_for() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    let longest = std::time::Duration::from_millis(headwater_model::limits::ORDERS_MAX_WAIT_MS);
+    let request = serde_json::json!({ "agent": "idle", "host": "h", "version": "0.2.0", "wait_ms": u64::MAX });
+    let asked = tokio::time::Instant::now();
+    let empty = headwater.orders_by_http(&request).await?;
+    ensure!(
+        empty["deployments"][0].is_null() && asked.elapsed() >= longest,
+        "{empty}"
+    );
+
+    let asked = tokio::time::Instant::now();
+    let add = async {
+        tokio::time::sleep(longest / 10).await;
+        let add = ["deployment", "add", "shop", "--uri", "mongodb://127.0.0.1:9"];
+        headwater.json(&add).await.map(|_| asked.elapsed())
+    };
+    let (reply, added_after) = tokio::try_join!(headwater.orders_by_http(&request), add)?;
+    // On a busy machine the command may end after the wait.
+    ensure!(
+        reply["deployments"][0]["deployment"] == "shop" || added_after >= longest,
+        "{reply}"
+    );
+    Ok(())
+}

@@ -1,8 +1,12 @@
 //! Requests of agents: for orders, and with data.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
-use headwater_cluster::{Command, placement};
-use headwater_model::{DeploymentName, ReplicaSetId};
+use futures::FutureExt;
+use headwater_cluster::{Command, State, placement};
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{DeploymentOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind};
 use serde::de::DeserializeOwned;
 
@@ -17,22 +21,38 @@ use crate::node::sharding;
 impl Backup {
     /// The deployments that an agent shall stream: those of which it has the lease, limited to the scope of its key.
     pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, Refusal> {
-        let (agent, scope) = (request.agent.clone(), request.scope.clone());
+        let scope = request.scope.clone();
         let within = |name: &DeploymentName| scope.is_empty() || scope.contains(name);
         request.clusters.retain(|report| within(&report.deployment));
         request.faults.retain(|fault| within(&fault.deployment));
         request.tried.retain(|tried| within(&tried.deployment));
         self.node.record_agent(request.clone());
-        let mut reply = match self.try_call_leader(PeerRequest::Orders(request)).await {
-            // Without a leader the agents go on as they are.
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => self.local_orders(&agent),
-            answer => answer?,
-        };
+        let mut states = self.node.ctx.control.watch();
+        let deployments = states.borrow().deployments.len();
+        let mut reply = self.orders_of_leader(&request).await?;
+        if request.wait_ms > 0 && reply.deployments.is_empty() && reply.trials.is_empty() {
+            let has_news = |state: &Arc<State>| {
+                state.deployments.len() > deployments || state.leases.values().any(|lease| lease.agent == request.agent)
+            };
+            let wait = Duration::from_millis(request.wait_ms.min(limits::ORDERS_MAX_WAIT_MS));
+            let news = states.wait_for(has_news).map(|state| state.is_ok());
+            if tokio::time::timeout(wait, news).await == Ok(true) {
+                reply = self.orders_of_leader(&request).await?;
+            }
+        }
         // Filtered again, because an order contains a password: the agent may claim the id of another one, or its key
         // may have been replaced by one with a smaller scope.
         reply.deployments.retain(|order| within(&order.deployment));
         reply.trials.retain(|order| within(&order.deployment));
         Ok(reply)
+    }
+
+    async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
+        match self.try_call_leader(PeerRequest::Orders(request.clone())).await {
+            // Without a leader the agents go on as they are.
+            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Ok(self.local_orders(&request.agent)),
+            answer => answer,
+        }
     }
 
     /// The orders for an agent, according to this node's copy of the control state.

@@ -24,7 +24,7 @@ const STEADY: Duration = Duration::from_secs(60);
 /// A child that works for this long after a passing fault has recovered. That is too short for an alert about one fault.
 const RECOVERED_AFTER: Duration = Duration::from_secs(5);
 
-/// Wakes a child from anywhere. A missed call is harmless, since every child also checks for work twice a second.
+/// Wakes a child or a supervisor from anywhere. A missed call is harmless, since each also checks for work twice a second.
 #[derive(Clone, Default)]
 pub struct Waker(Arc<Mutex<Option<Recipient<Wake>>>>);
 
@@ -37,7 +37,8 @@ impl Waker {
         }
     }
 
-    fn set(&self, child: Option<Recipient<Wake>>) {
+    /// Names the actor to wake; `None` while there is none.
+    pub(crate) fn set(&self, child: Option<Recipient<Wake>>) {
         *self.0.lock() = child;
     }
 }

@@ -13,7 +13,7 @@ use headwater_store::objects::StoreError;
 
 use crate::node::{Node, Running, membership};
 use crate::replica_set::ReplicaSetContext;
-use crate::runtime::supervisor::{Reconcile, Shutdown, Supervisor};
+use crate::runtime::supervisor::{Shutdown, Supervisor};
 
 impl Node {
     fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<ReplicaSetId, Running>> {
@@ -139,7 +139,7 @@ impl Node {
     /// Lets the supervisors of a deployment read the control state at once.
     pub fn wake_supervisors(&self, name: &DeploymentName) {
         for (_, running) in self.lock().range(ReplicaSetId::all_of(name)) {
-            let _ = running.supervisor.try_send(Reconcile);
+            running.set.supervisor_waker.wake();
         }
     }
 }

@@ -59,6 +59,8 @@ pub struct ReplicaSetContext {
     pub repository: Repository,
     /// The live status, in memory only.
     pub live_status: LiveStatus,
+    /// Makes the supervisor read the control state.
+    pub supervisor_waker: Waker,
     /// Wakes the child that owns the head.
     pub head_waker: Waker,
     /// Wakes the snapshot child.
@@ -129,6 +131,7 @@ impl ReplicaSetContext {
             ctx,
             repository,
             live_status: epoch.map_or_else(LiveStatus::default, LiveStatus::of),
+            supervisor_waker: Waker::default(),
             head_waker: Waker::default(),
             snapshot_waker: Waker::default(),
             restore_waker: Waker::default(),

@@ -11,17 +11,12 @@ use tokio::task::JoinHandle;
 use tracing::{Instrument, Span};
 
 use crate::base::child::{Report, Waker, keep_alive};
-use crate::base::worker::Fault;
+use crate::base::worker::{Fault, Wake};
 use crate::replica_set::ReplicaSetContext;
 use crate::runtime::children::{ChildKind, wanted};
 use crate::tasks;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Asks the supervisor to read the control state, which may have changed.
-#[derive(Clone, Copy, Debug, Message)]
-#[rtype(result = "()")]
-pub struct Reconcile;
 
 /// Asks the supervisor to end with all children: this node no longer owns the replica set.
 #[derive(Clone, Copy, Debug, Message)]
@@ -104,15 +99,16 @@ impl Actor for Supervisor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.set.supervisor_waker.set(Some(ctx.address().recipient()));
         ctx.run_interval(CHECK_INTERVAL, |supervisor, _| supervisor.reconcile());
         self.reconcile();
     }
 }
 
-impl Handler<Reconcile> for Supervisor {
+impl Handler<Wake> for Supervisor {
     type Result = ();
 
-    fn handle(&mut self, _: Reconcile, _: &mut Self::Context) {
+    fn handle(&mut self, _: Wake, _: &mut Self::Context) {
         self.reconcile();
     }
 }

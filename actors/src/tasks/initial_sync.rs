@@ -278,6 +278,7 @@ impl SyncWork {
         self.publish(&record, Phase::Complete).await?;
         // Never earlier: until the recovery image is published, the slices are the only copy.
         self.stores.sync.remove_all().await?;
+        self.set.supervisor_waker.wake();
         Ok(NextStep::Idle)
     }
 }

@@ -4,8 +4,6 @@
 //! commits in between is neither in the scan nor complete in the tail. Everything listed must be read after the
 //! server's majority-committed view has reached `begin_applying`; otherwise the scan misses changes before it.
 
-use std::convert::Infallible;
-
 use bson::{Bson, doc};
 use futures::{StreamExt, TryStreamExt};
 use headwater_model::{Optime, Ts};
@@ -82,7 +80,7 @@ async fn oldest_open_transaction(node: &Member, after: Ts) -> Result<Option<Opti
 }
 
 /// Collects what an initial sync starts with and sends it. Then the stream must be opened again to get the tail's order.
-pub async fn begin(ctx: &StreamContext) -> Result<Infallible, StreamError> {
+pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
     let (node, _) = ctx.source.reader().await?;
     let newest = node.newest(ReadConcern::Local).await?;
     let open = oldest_open_transaction(&node, newest.ts).await?;
@@ -171,9 +169,8 @@ pub async fn begin(ctx: &StreamContext) -> Result<Infallible, StreamError> {
         })
     })?;
     ctx.service.sync_begin(&ctx.set, frame).await?;
-    Err(StreamError::Reopen(format!(
-        "started the initial sync of {count} collections, tailing after {tail_after}"
-    )))
+    tracing::info!(set = %ctx.set, "started the initial sync of {count} collections, tailing after {tail_after}");
+    Ok(())
 }
 
 /// Makes sure that no rollback has changed what was read locally: both `early` and the present newest entry must become
