@@ -79,7 +79,7 @@ impl Builder {
             let place = first_place(slice.number) + u64::from(one.at);
             value.clear();
             stack::bottom(slice.payload.slice_ref(one.document), place, capped).encode(&mut value);
-            writer.add(Bytes::copy_from_slice(one.key), &value).await?;
+            writer.add(one.key, &value).await?;
             pace.step().await;
         }
         Ok(SortedRun {

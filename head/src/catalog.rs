@@ -140,7 +140,7 @@ pub(crate) async fn write(blocks: &Arc<dyn Blocks>, definitions: &[Definition]) 
     let mut writer = TreeWriter::new(blocks.clone());
     for definition in definitions {
         let value = encode(definition).map_err(HeadError::Catalog)?;
-        writer.add(Bytes::copy_from_slice(&definition.uuid.0), &value).await?;
+        writer.add(definition.uuid.0, &value).await?;
     }
     writer.finish().await
 }

@@ -58,7 +58,7 @@ async fn write(table: &Table, blocks: &Arc<dyn Blocks>, pace: &mut YieldBudget) 
         plain &= is_plain(record);
         value.clear();
         record.encode(&mut value);
-        writer.add(key.clone(), &value).await?;
+        writer.add(key, &value).await?;
         pace.step().await;
     }
     Ok(writer.finish().await?.map(|root| Layer { root, plain }))

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
 use headwater_oplog::effect::Effect;
-use headwater_oplog::entry;
+use headwater_oplog::entry::{self, Entry};
 use headwater_oplog::interpret::{Interpreter, Lookahead};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
@@ -239,7 +239,12 @@ impl Head {
         if self.broken {
             return Err(HeadFault::Broken);
         }
-        let at = entry::position(&entry).map_err(HeadFault::Unreadable)?;
+        // One pass reads position and fields. An entry that is skipped needs only its position.
+        let read = Entry::read(&entry).ok().filter(|read| read.position.ts != Ts::ZERO);
+        let at = match &read {
+            Some(read) => read.position,
+            None => entry::position(&entry).map_err(HeadFault::Unreadable)?,
+        };
         if at.ts <= self.applied.ts {
             let is_same_incarnation = at.ts != self.applied.ts || at.term == self.applied.term;
             return if is_same_incarnation {
@@ -256,7 +261,10 @@ impl Head {
         } else {
             let before = self.interpreter.source();
             let mut effects = std::mem::take(&mut self.effects);
-            let interpreted = self.interpreter.interpret(&entry, &mut effects);
+            let interpreted = match &read {
+                Some(read) => self.interpreter.interpret_read(&entry, read, &mut effects),
+                None => self.interpreter.interpret(&entry, &mut effects),
+            };
             let applied = interpreted
                 .map_err(HeadFault::from)
                 .and_then(|_| self.apply_effects(at, &mut effects));

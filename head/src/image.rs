@@ -181,7 +181,7 @@ pub(crate) fn totals(definitions: &[Definition]) -> Totals {
 async fn write_entries(blocks: &Arc<dyn Blocks>, entries: &[Bytes]) -> Result<Option<Root>, HeadError> {
     let mut writer = TreeWriter::new(blocks.clone());
     for (number, entry) in (0u64..).zip(entries) {
-        writer.add(Bytes::copy_from_slice(&number.to_be_bytes()), entry).await?;
+        writer.add(number.to_be_bytes(), entry).await?;
     }
     writer.finish().await
 }

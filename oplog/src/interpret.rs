@@ -127,18 +127,28 @@ impl Interpreter {
 
     /// Appends the effects of the entry to `effects`. After an error, nothing is appended and the interpreter is unchanged.
     pub fn interpret(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<Optime, EntryFault> {
-        let before = effects.len();
         let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
+        self.interpret_read(entry, &read, effects)
+    }
+
+    /// The same for an entry whose fields the caller has read already.
+    pub fn interpret_read(
+        &mut self,
+        entry: &Bytes,
+        read: &Entry<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Optime, EntryFault> {
+        let before = effects.len();
         let done = match read.op {
             Op::Noop | Op::Storage => Ok(()),
-            Op::Command => self.top_command(entry, &read, effects),
-            _ => crud::interpret(&self.crud_rules(false), entry, &read, effects),
+            Op::Command => self.top_command(entry, read, effects),
+            _ => crud::interpret(&self.crud_rules(false), entry, read, effects),
         };
         done.map_err(|what| {
             effects.truncate(before);
             self.fault(read.position, what)
         })?;
-        self.source.observe(&read);
+        self.source.observe(read);
         self.open.observe(read.position);
         Ok(read.position)
     }

@@ -141,6 +141,7 @@ pub struct NotDocuments(pub usize);
 impl<'a> Iterator for Documents<'a> {
     type Item = Result<&'a [u8], NotDocuments>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;

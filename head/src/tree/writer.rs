@@ -18,13 +18,15 @@ pub struct TreeWriter {
     blocks: Arc<dyn Blocks>,
     /// The unfinished node of each level, leaf first.
     levels: Vec<Unfinished>,
-    last: Option<Bytes>,
+    /// The greatest key so far. Copying a key costs less than sharing it.
+    last: Option<Vec<u8>>,
 }
 
 struct Unfinished {
     node: NodeBuffer,
     records: u64,
     bytes: u64,
+    /// The last key of its newest child. Not used in a leaf.
     last: Bytes,
     /// Whether the newest child is sealed. Not used in a leaf.
     last_sealed: bool,
@@ -53,21 +55,21 @@ impl TreeWriter {
     }
 
     /// Adds a record; its key must be greater than all before.
-    pub async fn add(&mut self, key: Bytes, value: &[u8]) -> Result<(), HeadError> {
+    pub async fn add(&mut self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<(), HeadError> {
+        let key = key.as_ref();
         let len = record_len(key.len(), value.len());
         if len > limits::BLOCK_MAX_BYTES {
             return Err(HeadError::TooLarge(len));
         }
-        self.ascend(&key)?;
         if boundary::is_always_boundary(len) && !self.levels[0].node.is_empty() {
             self.finish_node(0, false).await?;
         }
+        self.ascend(key)?;
         let leaf = &mut self.levels[0];
-        leaf.node.record(&key, value);
+        leaf.node.record(key, value);
         leaf.records += 1;
         leaf.bytes += value.len() as u64;
-        let ends = boundary::leaf_ends(leaf.node.size(), &key, len);
-        leaf.last = key;
+        let ends = boundary::leaf_ends(leaf.node.size(), key, len);
         if ends { self.finish_node(0, true).await } else { Ok(()) }
     }
 
@@ -128,11 +130,11 @@ impl TreeWriter {
         }))
     }
 
-    fn ascend(&mut self, key: &Bytes) -> Result<(), HeadError> {
-        if self.last.as_ref().is_some_and(|last| last >= key) {
+    fn ascend(&mut self, key: &[u8]) -> Result<(), HeadError> {
+        if self.last.as_deref().is_some_and(|last| last >= key) {
             return Err(HeadError::Order);
         }
-        self.last = Some(key.clone());
+        key.clone_into(self.last.get_or_insert_default());
         Ok(())
     }
 
@@ -145,7 +147,10 @@ impl TreeWriter {
             sealed &= done.last_sealed;
             let id = self.blocks.put(done.node.finish()).await?;
             let entry = Entry {
-                last: done.last,
+                last: match &self.last {
+                    Some(last) if level == 0 => Bytes::copy_from_slice(last),
+                    _ => done.last,
+                },
                 id,
                 records: done.records,
                 bytes: done.bytes,
