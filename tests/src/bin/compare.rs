@@ -77,7 +77,7 @@ async fn soak(version: &str, span: Duration) -> Result<String> {
     ))
 }
 
-/// Measures twice: with equal priorities, and with agent and daemon on idle processor time only. That is the nearest to a
+/// Measures twice: with agent and daemon under `nice`, and with agent and daemon on idle processor time only. That is the nearest to a
 /// source with machines of its own. For the same reason the daemon's files are in memory, and not on the source's disk.
 async fn latency(version: &str, span: Duration) -> Result<String> {
     let env = TestEnvironment::new().await?;
@@ -100,7 +100,7 @@ async fn latency(version: &str, span: Duration) -> Result<String> {
     give_way(headwater.agent()?)?;
     let apart = alternate(&headwater, &source, span / 2).await?;
     Ok(format!(
-        "\nwith equal priorities: {together}\nwith agent and daemon on idle time: {apart}"
+        "\nwith agent and daemon under nice: {together}\nwith agent and daemon on idle time: {apart}"
     ))
 }
 
