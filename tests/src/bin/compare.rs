@@ -152,13 +152,26 @@ async fn alternate(headwater: &Headwater, source: &ReplicaSet, span: Duration) -
         spans.len(),
         bytes as f64 / seconds / 1e6
     );
-    for ((name, with), (_, without)) in figures(with).into_iter().zip(figures(without)) {
+    let of = |span: Span| figures(latencies.within(&[span]).0);
+    let pair = |&(from, to): &Span| (of((from, to)), of((to, to + (to - from))));
+    let pairs: Vec<_> = spans.iter().map(pair).collect();
+    for (at, ((name, with), (_, without))) in figures(with).into_iter().zip(figures(without)).enumerate() {
+        let ratios: Vec<f64> = pairs.iter().map(|(with, without)| with[at].1 / without[at].1).collect();
         text += &format!(
-            "\n  majority write, {name}: {with:.3} ms with, {without:.3} ms without: {:.3} ×",
-            with / without
+            "\n  majority write, {name}: {with:.3} ms with, {without:.3} ms without: {:.3} × ± {:.3}",
+            with / without,
+            2.0 * standard_error(&ratios)
         );
     }
     Ok(text)
+}
+
+/// The standard error of the mean. Twice that of the ratios of single comparisons shows how much of a result is chance.
+fn standard_error(values: &[f64]) -> f64 {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
+    (squares / (count - 1.0) / count).sqrt()
 }
 
 async fn write(source: &ReplicaSet, latencies: &Latencies) -> Result<()> {
