@@ -11,8 +11,9 @@ use mongodb::Client;
 use super::proxy::Gates;
 use super::{VERSION, begin_with};
 
-/// More data than fit between a cursor and the service, so that the cursor stays open while slices wait.
-const DOCUMENTS: i32 = 3000;
+/// More data than fit between a cursor and the service, so that the cursor stays open while slices wait. These documents
+/// compress well, so the first four slices take 100 MiB of them, and the queues before them about 20 MiB.
+const DOCUMENTS: i32 = 4400;
 const BYTES: usize = 32 << 10;
 
 async fn fill(client: &Client, name: &str) -> Result<()> {
