@@ -115,7 +115,7 @@ async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Baseline) 
 async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -> Result<Ts> {
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
-    // Agents run before a deployment is added, and ask for orders once a second. This gives the average wait.
+    // Agents run before a deployment is added, and wait for orders.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     let (store, mut peak) = (headwater.node_folder().join("store"), 0);
     let (served, began) = (usage::server_seconds(source)?, now());
