@@ -1,13 +1,15 @@
 //! The durable key-value disk, on top of sled: one tree, one batch per write, and a flush that syncs.
 //!
-//! Four properties of sled 0.34, each observed in its system calls or after a kill, determine this file:
+//! Five properties of sled 0.34, each observed in its system calls or after a kill, determine this file:
 //! - its `flush` writes and asks the kernel to begin writing back, but never calls fsync. So the flush here is sled's
 //!   *and then* `fdatasync` on the file `db` through a handle of its own;
 //! - a page larger than a quarter of a segment moves to a file of its own in `blobs/`, which is never synced. A page
 //!   contains up to 17 values, so the segment size is chosen such that 17 of the largest values stay well below that;
 //! - a batch is atomic within one tree only. So there is one tree, whose users have different key prefixes;
 //! - on opening it drops damaged data without an error. So there is a count and a checksum of everything ([`write_checksum`]),
-//!   and a database that does not contain exactly what was written is not opened.
+//!   and a database that does not contain exactly what was written is not opened;
+//! - it frees the buffer of a full segment only after every thread that wrote to it has passed on its garbage, which an idle
+//!   thread of a pool never does. So each write and flush ends with [`release_garbage`].
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -273,6 +275,7 @@ impl Kv for SledKv {
         steps.insert(write_checksum::KEY, next.bytes());
         self.tree.apply_batch(steps).map_err(|error| failed("write", error))?;
         *written = next;
+        release_garbage();
         Ok(())
     }
 
@@ -294,9 +297,15 @@ impl SledKv {
         }
         let batches = lock(&self.written).batches;
         self.tree.flush().map_err(|error| failed("flush", error))?;
+        release_garbage();
         self.file.sync_data().map_err(|error| failed("flush", error))?;
         flushed.record(batches).map_err(|error| failed("flush", error))
     }
+}
+
+/// Passes on what sled has discarded on this thread, and frees some of what no thread uses any more.
+fn release_garbage() {
+    sled::crossbeam_pin().flush();
 }
 
 /// Whether a pair belongs to the users of the disk, and is not the tally.
