@@ -1,6 +1,6 @@
 //! The location of every block, for millions of blocks, in at most 64 bytes each.
 //!
-//! Rows are stored in the order of insertion, in chunks that never move; an open-addressed hash table of row numbers
+//! Rows are stored in the order of insertion, in chunks that never move once they are full; an open-addressed hash table of row numbers
 //! finds them. A row takes 44 bytes, and the hash table at most 12 per row at a load between 0.35 and 0.7.
 
 use headwater_model::BlockId;
@@ -121,7 +121,8 @@ impl Table {
         }
         self.slots[slot] = self.len as u32;
         if self.len.is_multiple_of(CHUNK) {
-            self.chunks.push(Vec::with_capacity(CHUNK));
+            // The first chunk grows, since most of a thousand replica sets have few blocks.
+            self.chunks.push(Vec::with_capacity(self.len.min(CHUNK)));
         }
         if let Some(chunk) = self.chunks.last_mut() {
             chunk.push(Row { id, location });
@@ -141,7 +142,8 @@ impl Table {
 
     /// The memory of the table in bytes.
     pub fn memory(&self) -> usize {
-        self.chunks.len() * CHUNK * size_of::<Row>() + self.slots.len() * size_of::<u32>()
+        let rows: usize = self.chunks.iter().map(Vec::capacity).sum();
+        rows * size_of::<Row>() + self.slots.len() * size_of::<u32>()
     }
 }
 
