@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::node::{NodeBuffer, record_len};
 use crate::sort::Sorted;
+use crate::stored::ColumnPacker;
 use crate::{boundary, columns, stored};
 
 /// One leaf in so many is compressed in both ways, which costs 2 %. The following ones get the way that was better.
@@ -71,6 +72,7 @@ impl Default for LeafWriter {
             compression: Compression {
                 written: 0,
                 by_columns: true,
+                columns: ColumnPacker::default(),
             },
             key_bytes: (0, 0),
             finished: Vec::new(),
@@ -141,6 +143,7 @@ impl LeafWriter {
 struct Compression {
     written: u64,
     by_columns: bool,
+    columns: ColumnPacker,
 }
 
 impl Compression {
@@ -152,7 +155,7 @@ impl Compression {
         self.written += 1;
         // Not the first leaves, which are all that small collections have.
         let is_trial = self.written % TRIAL_EVERY == TRIAL_EVERY / 8;
-        let columns = (self.by_columns || is_trial).then(|| stored::pack_columns(raw, starts));
+        let columns = (self.by_columns || is_trial).then(|| self.columns.pack(raw, starts));
         let Some(columns) = columns.flatten() else {
             return stored::pack(raw);
         };

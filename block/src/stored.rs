@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::columns::Decoder;
+use crate::columns::{Decoder, Encoder};
 use crate::node::LeafInPlace;
 use crate::{columns, section};
 
@@ -25,12 +25,21 @@ fn fitted(out: Vec<u8>) -> Bytes {
     }
 }
 
-/// Compresses a leaf by columns. Its records must be those of [`crate::node::NodeBuffer::document`], whose documents begin at `starts`.
-pub(crate) fn pack_columns(raw: &[u8], starts: &[usize]) -> Option<Bytes> {
-    let mut out = Vec::with_capacity(4 + raw.len());
-    out.put_u32_le(raw.len() as u32);
-    columns::encode(&mut out, raw, starts)?;
-    (out.len() < raw.len()).then(|| fitted(out))
+/// Compresses the leaves of one collection by columns.
+#[derive(Default)]
+pub(crate) struct ColumnPacker {
+    encoder: Encoder,
+    out: Vec<u8>,
+}
+
+impl ColumnPacker {
+    /// The records of the leaf must be those of [`crate::node::NodeBuffer::document`], whose documents begin at `starts`.
+    pub(crate) fn pack(&mut self, raw: &[u8], starts: &[usize]) -> Option<Bytes> {
+        self.out.clear();
+        self.out.put_u32_le(raw.len() as u32);
+        self.encoder.encode(&mut self.out, raw, starts)?;
+        (self.out.len() < raw.len()).then(|| Bytes::copy_from_slice(&self.out))
+    }
 }
 
 /// The raw length and the columns of a block that is stored so.

@@ -51,6 +51,7 @@ impl DocumentKey {
     }
 
     /// Appends the key of a document, to collect many keys in one buffer. After an error, a part of the key may be there.
+    #[inline]
     pub fn append(out: &mut Vec<u8>, document: &[u8]) -> Result<(), BsonFault> {
         // Most documents begin so, and an initial sync asks twice for the key of each.
         if let Some([_, _, _, _, kind::OBJECT_ID, b'_', b'i', b'd', 0, id @ .., _]) = document.first_chunk::<22>() {

@@ -7,6 +7,9 @@ use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, UUID_LENGTH, item_name
 use super::{MAGIC, fixed, varying};
 use crate::section::{self, take_length};
 
+/// The most values of a field whose memory is kept: those of a usual leaf of the smallest documents.
+const KEPT_OFFSETS: usize = 2048;
+
 struct Field<'a> {
     prefix: &'a [u8],
     /// The start of the prefix as a number, and which bits of it count.
@@ -21,14 +24,14 @@ struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    fn new(prefix: &'a [u8], shape: Shape) -> Self {
+    fn new(prefix: &'a [u8], shape: Shape, offsets: Vec<u32>) -> Self {
         Field {
             prefix,
             start: (short(prefix), mask(prefix.len())),
             shape,
             next: END,
             inner: Vec::new(),
-            offsets: Vec::with_capacity(256),
+            offsets,
         }
     }
 
@@ -39,37 +42,54 @@ impl<'a> Field<'a> {
     }
 }
 
-struct Encoder<'a> {
+/// Compresses the leaves of one collection. It keeps its buffers, since allocating them again for each leaf took 4 % of an
+/// agent's time.
+#[derive(Default)]
+pub struct Encoder {
+    tags: Vec<u8>,
+    offsets: Vec<Vec<u32>>,
+    streams: Streams<Vec<u8>>,
+}
+
+/// Finds the fields of one leaf.
+struct Splitter<'a> {
     raw: &'a [u8],
     /// By their tags. The first stands for the document itself, and begins no element.
     fields: Vec<Field<'a>>,
     tags: Vec<u8>,
+    /// Empty vectors for new fields.
+    spare: &'a mut Vec<Vec<u32>>,
 }
 
-/// Appends the encoding of the documents that begin at these offsets of `raw`. `None`, with nothing appended, if they have
-/// more than 255 fields, a rare type, or are not valid.
-pub fn encode(out: &mut Vec<u8>, raw: &[u8], starts: &[usize]) -> Option<()> {
-    let mut encoder = Encoder {
-        raw,
-        fields: vec![Field::new(&[END], Shape::Document)],
-        tags: Vec::with_capacity(raw.len() / 8),
-    };
-    for start in starts {
-        encoder.elements::<false>(&raw[*start..], 0, 0)?;
+impl Encoder {
+    /// Appends the encoding of the documents that begin at these offsets of `raw`. `None`, with nothing appended, if they have
+    /// more than 255 fields, a rare type, or are not valid.
+    pub fn encode(&mut self, out: &mut Vec<u8>, raw: &[u8], starts: &[usize]) -> Option<()> {
+        let mut splitter = Splitter {
+            raw,
+            fields: vec![Field::new(&[END], Shape::Document, Vec::new())],
+            tags: std::mem::take(&mut self.tags),
+            spare: &mut self.offsets,
+        };
+        for start in starts {
+            splitter.elements::<false>(&raw[*start..], 0, 0)?;
+        }
+        splitter.write(&mut self.streams, starts.len())?;
+        self.tags = splitter.recycle();
+        let Streams { regular, random, text } = &self.streams;
+        out.put_slice(&MAGIC);
+        for stream in [regular, random, text] {
+            let at = out.len();
+            out.put_u32_le(0);
+            section::compress(out, stream);
+            let len = (out.len() - at - 4) as u32;
+            out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+        }
+        Some(())
     }
-    let Streams { regular, random, text } = encoder.streams(starts.len())?;
-    out.put_slice(&MAGIC);
-    for stream in [regular, random, text] {
-        let at = out.len();
-        out.put_u32_le(0);
-        section::compress(out, &stream);
-        let len = (out.len() - at - 4) as u32;
-        out[at..at + 4].copy_from_slice(&len.to_le_bytes());
-    }
-    Some(())
 }
 
-impl<'a> Encoder<'a> {
+impl<'a> Splitter<'a> {
     /// Takes the document or array that `rest` begins with, and returns what follows it.
     fn elements<const ARRAY: bool>(&mut self, mut rest: &'a [u8], outer: u8, depth: usize) -> Option<&'a [u8]> {
         let left_at_end = rest.len().checked_sub(take_length(&mut rest)?)?;
@@ -129,14 +149,17 @@ impl<'a> Encoder<'a> {
             element.get(..len).filter(|_| fits)?,
             u8::try_from(self.fields.len()).ok()?,
         );
-        self.fields.push(Field::new(prefix, Shape::of(prefix)?));
+        let offsets = self.spare.pop().unwrap_or_default();
+        self.fields.push(Field::new(prefix, Shape::of(prefix)?, offsets));
         self.fields[outer as usize].inner.push(tag);
         Some(tag)
     }
 
-    fn streams(self, documents: usize) -> Option<Streams<Vec<u8>>> {
-        let [regular, random, text] = [self.raw.len(); 3].map(Vec::with_capacity);
-        let mut out = Streams { regular, random, text };
+    /// Replaces the content of the streams.
+    fn write(&self, out: &mut Streams<Vec<u8>>, documents: usize) -> Option<()> {
+        for stream in [&mut out.regular, &mut out.random, &mut out.text] {
+            stream.clear();
+        }
         out.regular.put_u32_le(documents as u32);
         out.regular.put_u32_le(self.tags.len() as u32);
         out.regular.put_slice(&self.tags);
@@ -145,12 +168,25 @@ impl<'a> Encoder<'a> {
             out.regular.put_u8(field.prefix.len() as u8);
             out.regular.put_slice(field.prefix);
             match field.shape {
-                Shape::Fixed(width) => fixed::encode(&mut out, self.raw, &field.offsets, width.into()),
-                Shape::Text => varying::encode_strings(&mut out, self.raw, &field.offsets)?,
-                Shape::Binary => varying::encode_binary(&mut out, self.raw, &field.offsets)?,
+                Shape::Fixed(width) => fixed::encode(out, self.raw, &field.offsets, width.into()),
+                Shape::Text => varying::encode_strings(out, self.raw, &field.offsets)?,
+                Shape::Binary => varying::encode_binary(out, self.raw, &field.offsets)?,
                 Shape::Document | Shape::Array => {}
             }
         }
-        Some(out)
+        Some(())
+    }
+
+    /// Empties its vectors for the next leaf, and returns that of the tags. The same fields then get the same vectors.
+    fn recycle(mut self) -> Vec<u8> {
+        self.spare.clear();
+        for mut field in self.fields.drain(1..).rev() {
+            field.offsets.clear();
+            // Otherwise leaves with ever other fields would leave all vectors at the greatest size.
+            field.offsets.shrink_to(KEPT_OFFSETS);
+            self.spare.push(field.offsets);
+        }
+        self.tags.clear();
+        self.tags
     }
 }

@@ -12,6 +12,7 @@ pub const UUID_LENGTH: [u8; 4] = [16, 0, 0, 0];
 pub const SHORT: usize = 16;
 
 /// The three streams of an encoding. Each is compressed by itself, since their bytes have different frequencies.
+#[derive(Default)]
 pub struct Streams<T> {
     /// The structure, and bytes with few different values.
     pub regular: T,

@@ -24,7 +24,7 @@ mod fixed;
 mod varying;
 
 pub use decode::{Decoder, decompress};
-pub use encode::encode;
+pub use encode::Encoder;
 
 /// What the encoding begins with. A frame of zstd never does.
 pub const MAGIC: [u8; 4] = *b"HWC\x02";

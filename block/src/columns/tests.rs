@@ -12,7 +12,9 @@ const MOST: usize = 1 << 20;
 fn encoded(documents: &[Vec<u8>]) -> Option<Bytes> {
     let start = |end: &mut usize, document: &Vec<u8>| Some(std::mem::replace(end, *end + document.len()));
     let (mut out, starts) = (Vec::new(), documents.iter().scan(0, start).collect::<Vec<_>>());
-    encode(&mut out, &documents.concat(), &starts).map(|()| out.into())
+    Encoder::default()
+        .encode(&mut out, &documents.concat(), &starts)
+        .map(|()| out.into())
 }
 
 fn decoded(encoded: &Bytes, most: usize) -> Option<Vec<Vec<u8>>> {

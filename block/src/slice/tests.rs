@@ -77,7 +77,7 @@ fn columns_give_the_same_leaf_however_the_lengths_of_keys_and_documents_change()
         starts.push(leaf.document(key.as_bytes(), document.as_bytes()));
     }
     let raw = leaf.finish();
-    let packed = stored::pack_columns(&raw, &starts).unwrap();
+    let packed = stored::ColumnPacker::default().pack(&raw, &starts).unwrap();
     assert_eq!(stored::unpack(&packed), Some(raw.clone()));
     for claimed in [raw.len() - 1, raw.len() + 1, crate::columns::MAX_BYTES + 1] {
         let other = [&(claimed as u32).to_le_bytes(), &packed[4..]].concat();
