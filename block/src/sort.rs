@@ -44,8 +44,8 @@ struct Indexed {
     document: Span,
 }
 
-/// Consecutive documents of a scan.
-struct Piece {
+/// Consecutive documents of a scan, with their keys.
+struct IndexedPiece {
     documents: Bytes,
     /// From its first document to its last.
     extent: Span,
@@ -56,13 +56,13 @@ struct Piece {
     memory: usize,
 }
 
-impl Piece {
+impl IndexedPiece {
     fn key(&self, at: usize) -> &[u8] {
         spanned(&self.keys, &self.index[at].key)
     }
 
-    /// Brings small documents into the processor's cache, which they have left while they waited. Reading straight through takes
-    /// a third of the time that the misses take in the order of the keys.
+    /// Brings small documents into the processor's cache, which they have left while they waited. Reading straight through is
+    /// faster than the misses in the order of the keys.
     fn prefetch(&self) {
         const CACHE_LINE: usize = 64;
         if self.extent.len() < 16 * CACHE_LINE * self.index.len() {
@@ -80,7 +80,7 @@ impl Piece {
 /// A piece, and which of its index was not taken yet.
 #[derive(Clone)]
 struct Held {
-    piece: Arc<Piece>,
+    piece: Arc<IndexedPiece>,
     left: Range<usize>,
 }
 
@@ -139,7 +139,7 @@ impl Window {
         }
         let index = sorted(index, &keys);
         let (left, memory) = (0..index.len(), memory + keys.len() + size_of_val(&index[..]));
-        let piece = Arc::new(Piece {
+        let piece = Arc::new(IndexedPiece {
             documents,
             extent: spans
                 .first()

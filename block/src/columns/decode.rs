@@ -4,7 +4,7 @@ use bytes::Bytes;
 use headwater_oplog::raw::kind;
 
 use super::field::{END, MAX_DEPTH, SHORT, Shape, Streams, copy, item_name, put};
-use super::varying::{Dictionary, Strings, Values};
+use super::varying::{Dictionary, Values};
 use super::{MAGIC, fixed};
 use crate::section::{self, take_counted, take_length};
 
@@ -120,9 +120,9 @@ impl<'a> Field<'a> {
                 }
                 Column::Fixed(width, values.into_iter())
             }
-            Shape::Text => match Strings::decode(from)? {
-                Strings::Plain(values) => Column::Strings(values),
-                Strings::Dictionary(values) => Column::Dictionary(values),
+            Shape::Text => match *from.regular.split_off_first()? {
+                0 => Column::Strings(Values::strings(from)?),
+                entries => Column::Dictionary(Dictionary::decode(from, entries)?),
             },
             Shape::Binary => Column::Binary(Values::binary(from)?),
             Shape::Document => Column::Documents,

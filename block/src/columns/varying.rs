@@ -7,8 +7,8 @@
 //! value      := length (u8, or FF and a u32), bytes                a string without its final zero; a subtype and binary data
 //! ```
 //!
-//! The second form of strings is a dictionary, for fields with few short values such as states or countries. A lookup takes a
-//! fifth of the time in which zstd finds and encodes a match, and a number takes less space than a match.
+//! The second form of strings is a dictionary, for fields with few short values such as states or countries. A lookup is
+//! faster than a match that zstd finds and encodes, and a number takes less space.
 
 use bytes::BufMut;
 
@@ -24,14 +24,6 @@ const ENTRIES_AHEAD: usize = 32;
 
 /// A column of values with their lengths.
 pub struct Values<'a>(&'a [u8]);
-
-/// A column of strings.
-pub enum Strings<'a> {
-    /// Each value is stored.
-    Plain(Values<'a>),
-    /// Each different value is stored once.
-    Dictionary(Dictionary<'a>),
-}
 
 /// A column of numbers of entries.
 pub struct Dictionary<'a> {
@@ -133,6 +125,11 @@ impl<'a> Values<'a> {
         from.random.split_off(..take_length(&mut from.regular)?).map(Values)
     }
 
+    /// Takes the rest of a column of strings that has no dictionary.
+    pub fn strings(from: &mut Streams<&'a [u8]>) -> Option<Self> {
+        from.text.split_off(..take_length(&mut from.regular)?).map(Values)
+    }
+
     /// Writes the next value as BSON has binary data, and returns where it ends.
     #[inline(always)]
     pub fn write_binary(&mut self, out: &mut [u8], at: usize) -> Option<usize> {
@@ -163,13 +160,10 @@ impl<'a> Values<'a> {
     }
 }
 
-impl<'a> Strings<'a> {
-    /// Takes a column of strings.
-    pub fn decode(from: &mut Streams<&'a [u8]>) -> Option<Self> {
-        let (entries, len) = (*from.regular.split_off_first()?, take_length(&mut from.regular)?);
-        if entries == 0 {
-            return Some(Strings::Plain(Values(from.text.split_off(..len)?)));
-        }
+impl<'a> Dictionary<'a> {
+    /// Takes the rest of a column of strings that has so many entries.
+    pub fn decode(from: &mut Streams<&'a [u8]>, entries: u8) -> Option<Self> {
+        let len = take_length(&mut from.regular)?;
         let mut text = Values(from.text);
         let entry = |_| {
             let (len, value) = text.next().filter(|(len, _)| *len < SHORT)?;
@@ -178,11 +172,9 @@ impl<'a> Strings<'a> {
         let entries = (0..entries).map(entry).collect::<Option<_>>()?;
         from.text = text.0;
         let numbers = from.regular.split_off(..len)?.iter();
-        Some(Strings::Dictionary(Dictionary { entries, numbers }))
+        Some(Dictionary { entries, numbers })
     }
-}
 
-impl Dictionary<'_> {
     /// Writes the next string as BSON has it, and returns where it ends.
     #[inline(always)]
     pub fn write_string(&mut self, out: &mut [u8], at: usize) -> Option<usize> {
