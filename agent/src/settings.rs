@@ -36,7 +36,8 @@ pub struct AgentSettings {
     pub split_over_bytes: u64,
     /// The most parts of one collection.
     pub split_max_parts: u32,
-    /// From so many collections on, small ones are sent in common slices. Finding them reads the start of large ones twice.
+    /// From so many collections on, small ones are sent in common slices, and indexes are listed from the catalog. Finding
+    /// the small ones reads the start of large ones twice.
     pub many_collections: usize,
     /// How long one request to the service may take.
     pub request_timeout: Duration,

@@ -5,12 +5,11 @@
 //! server's majority-committed view has reached `begin_applying`; otherwise the scan misses changes before it.
 
 use bson::{Bson, doc};
-use futures::{StreamExt, TryStreamExt};
 use headwater_model::{Optime, Ts};
 use headwater_protocol::agent::{CollectionMeta, StreamFault, SyncBeginHeader};
 use headwater_protocol::frame::{self, FrameKind};
 
-use super::listing;
+use super::{catalog, listing};
 use crate::context::{StreamContext, StreamError};
 use crate::source::hello::optime;
 use crate::source::oplog::ReadConcern;
@@ -98,13 +97,9 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
     let mut payload = Vec::new();
     let mut count = 0;
     let all: Vec<&listing::FoundCollection> = listing.collections.values().collect();
-    let indexes = futures::stream::iter(0..all.len()).map(|at| listing::indexes(&node, all[at], &ctx.server_version));
-    let indexes: Vec<_> = indexes
-        .buffered(ctx.settings.scans_at_once.max(1))
-        .try_collect()
-        .await?;
-    for (found, indexes) in all.into_iter().zip(indexes) {
-        let Some(indexes) = indexes else {
+    let mut indexes = catalog::indexes(ctx, &node, &all).await?;
+    for found in all {
+        let Some(indexes) = indexes.remove(&found.uuid) else {
             continue;
         };
         let name = found.namespace.to_string();

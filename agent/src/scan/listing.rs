@@ -216,7 +216,7 @@ async fn finished(mut batches: Batches) -> Result<Vec<RawDocumentBuf>, SourceErr
 
 /// The specification to store; `None` for an unfinished build, which will come by the oplog. Values are not decoded,
 /// because names and filters may hold text that is not valid UTF-8.
-fn index(spec: &RawDocument) -> Result<Option<RawDocumentBuf>, SourceError> {
+pub(super) fn index(spec: &RawDocument) -> Result<Option<RawDocumentBuf>, SourceError> {
     if raw::find(spec.as_bytes(), "buildUUID")
         .map_err(SourceError::answer)?
         .is_some()

@@ -9,6 +9,7 @@
 //! be rolled back.
 
 pub mod begin;
+mod catalog;
 mod gather;
 pub mod listing;
 mod method;

@@ -1,7 +1,5 @@
 //! Sources that refuse access, and how the user is informed.
 
-use std::os::unix::fs::PermissionsExt;
-
 use bson::{Document, doc};
 use headwater_host::Host;
 use headwater_protocol::agent::StreamFault;
@@ -49,10 +47,7 @@ async fn a_source_that_cannot_be_reached_is_reported_without_its_password() {
 async fn the_roles_backup_and_cluster_monitor_suffice_and_their_lack_is_reported_with_the_grant() {
     let host = Host::real().unwrap();
     let folder = tempfile::TempDir::new().unwrap();
-    let key = folder.path().join("key");
-    std::fs::write(&key, "aGVhZHdhdGVyaGVhZHdhdGVy").unwrap();
-    std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).unwrap();
-    let set = ReplicaSet::start_guarded(key.to_str().unwrap()).await;
+    let set = ReplicaSet::start_guarded(folder.path()).await;
     let hosts = set.members[0].address();
     let root = client(&format!("mongodb://root:root@{hosts}/?authSource=admin&replicaSet=rs0")).await;
     let admin = root.database("admin");

@@ -153,6 +153,58 @@ async fn an_initial_sync_under_writes_brings_every_document_and_a_gap_free_chain
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn collections_that_are_alike_need_one_listing_of_their_indexes() {
+    let host = Host::real().unwrap();
+    let folder = tempfile::TempDir::new().unwrap();
+    let set = ReplicaSet::start_guarded(folder.path()).await;
+    let uri = |login: &str| format!("mongodb://{login}@{}/?authSource=admin", set.members[0].address());
+    let root = crate::mongod::client(&uri("root:root")).await;
+    let (admin, db) = (root.database("admin"), root.database("shop"));
+    let user = doc! { "createUser": "ann", "pwd": "ann", "roles": ["backup", "clusterMonitor"] };
+    admin.run_command(user).await.unwrap();
+    let options = [
+        doc! {},
+        doc! { "collation": { "locale": "de" } },
+        doc! { "clusteredIndex": { "key": { "_id": 1 }, "unique": true } },
+        doc! { "timeseries": { "timeField": "t", "metaField": "m" } },
+    ];
+    for number in 0..24 {
+        let mut create = doc! { "create": format!("c{number}") };
+        create.extend(options[number % 4].clone());
+        db.run_command(create).await.unwrap();
+        let index = doc! { "hidden": number >= 12, "name": "m", "key": { "m": 1 } };
+        let indexing = doc! { "createIndexes": format!("c{number}"), "indexes": [index] };
+        db.run_command(indexing).await.unwrap();
+    }
+    let commands = async || {
+        let status = admin.run_command(doc! { "serverStatus": 1 }).await.unwrap();
+        let path = ["metrics", "commands", "listIndexes"];
+        let counts = path
+            .iter()
+            .fold(&status, |within, name| within.get_document(name).unwrap());
+        counts.get_i64("total").unwrap()
+    };
+    let listed = async |many_collections: usize| {
+        let (receiver, before) = (Receiver::start(&host).await, commands().await);
+        protect(&receiver, &uri("ann:ann"));
+        let agent = Agent::start_with(&host, &receiver, |settings| {
+            settings.many_collections = many_collections
+        });
+        until("the initial sync begins", async || receiver.kept().begun.is_some()).await;
+        agent.stop().await;
+        let mut metas = receiver.kept().begun.take().unwrap().1;
+        metas.retain(|meta| meta.db == "shop");
+        (metas, commands().await - before)
+    };
+    let (one_by_one, all) = listed(usize::MAX).await;
+    let (together, fewer) = listed(1).await;
+    assert_eq!(together, one_by_one);
+    // Four groups of three need one answer each. The catalog lacks the clustered index, which the other two kinds have.
+    assert!(all - fewer >= 4 * 2, "{fewer} of {all}");
+    assert_eq!(together.iter().filter(|meta| meta.indexes.len() == 2).count(), 18);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_agent_killed_at_any_moment_loses_nothing() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;

@@ -155,8 +155,13 @@ impl ReplicaSet {
         set
     }
 
-    /// Starts one member that requires a login, with a user `root` whose password is `root`.
-    pub async fn start_guarded(key_file: &str) -> ReplicaSet {
+    /// Starts one member that requires a login, with a user `root` whose password is `root`. Its key file is
+    /// written into `folder`.
+    pub async fn start_guarded(folder: &std::path::Path) -> ReplicaSet {
+        let key_file = folder.join("key");
+        std::fs::write(&key_file, "aGVhZHdhdGVyaGVhZHdhdGVy").unwrap();
+        std::fs::set_permissions(&key_file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        let key_file = key_file.to_str().unwrap();
         // Until the first user exists, a client on the same machine may do everything (the localhost exception).
         let member = Mongod::start(&["--replSet", "rs0", "--auth", "--keyFile", key_file]).await;
         let admin = member.direct().await.database("admin");
