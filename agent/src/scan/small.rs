@@ -23,15 +23,15 @@ use super::node::ScanNode;
 use super::part::{unsealable, unusable};
 use super::plan::{self, DocumentCount};
 use crate::context::{StreamContext, StreamError};
-use crate::source::{Member, SourceError, uuid};
+use crate::source::{Member, Piece, SourceError, uuid};
 
 /// A collection with so many documents is not small.
 const DOCUMENTS: i32 = 2048;
 /// The most collections in a slice: about a second of work is lost if the scan is interrupted.
 const COLLECTIONS_PER_SLICE: usize = 2048;
 
-/// Whole collections: their documents, back to back.
-type Gathered = Vec<(CollectionUuid, Vec<u8>)>;
+/// Whole collections with their documents.
+type Whole = Vec<(CollectionUuid, Vec<Piece>)>;
 
 /// What the service has of small collections.
 #[derive(Debug, Default, PartialEq)]
@@ -116,7 +116,7 @@ async fn gather(
     ctx: &StreamContext,
     nodes: &ScanNode,
     candidates: &[&FoundCollection],
-    out: mpsc::Sender<Gathered>,
+    out: mpsc::Sender<Whole>,
 ) -> Result<(), SourceError> {
     // A server shows older data for a while after a restart. So the process that was found recent enough must be the same
     // before that was checked and after the documents were read.
@@ -126,12 +126,12 @@ async fn gather(
     let reads =
         futures::stream::iter(0..candidates.len()).map(|at| read(ctx, nodes, &node, candidates[at], &discarded));
     let mut reads = reads.buffer_unordered(ctx.settings.scans_at_once.max(1));
-    let (mut gathered, mut bytes) = (Gathered::new(), 0);
+    let (mut gathered, mut bytes) = (Whole::new(), 0);
     for left in (0..candidates.len()).rev() {
         match reads.next().await.transpose() {
-            Ok(Some(Some((uuid, documents)))) => {
-                bytes += documents.len();
-                gathered.push((uuid, documents));
+            Ok(Some(Some((uuid, pieces)))) => {
+                bytes += pieces.iter().map(|piece| piece.bytes).sum::<usize>();
+                gathered.push((uuid, pieces));
             }
             Err(error) if !(error.is_dropped() || error.is_plan_killed() || error.is_unauthorized()) => {
                 return Err(error);
@@ -160,7 +160,7 @@ async fn read(
     node: &Member,
     found: &FoundCollection,
     discarded: &AtomicUsize,
-) -> Result<Option<(CollectionUuid, Vec<u8>)>, SourceError> {
+) -> Result<Option<(CollectionUuid, Vec<Piece>)>, SourceError> {
     let most = ctx.settings.slice_bytes;
     if discarded.load(Ordering::Relaxed) > most {
         let size = method::size(node, found).await;
@@ -176,36 +176,36 @@ async fn read(
     let mut batches = node
         .stored_batches(&found.namespace.db, command, &ctx.server_version)
         .await?;
-    let (mut documents, mut count, mut is_small) = (Vec::new(), 0, true);
+    let (mut pieces, mut count, mut bytes, mut is_small) = (Vec::new(), 0, 0, true);
     while is_small && let Some(batch) = batches.next().await? {
-        documents.reserve(batch.bytes() as usize);
-        for document in batch.documents()? {
-            documents.extend_from_slice(document?.as_bytes());
-            count += 1;
+        for piece in batch.pieces(most)? {
+            (count, bytes) = (count + piece.spans.len(), bytes + piece.bytes);
+            pieces.push(piece);
         }
-        is_small = count < DOCUMENTS && documents.len() <= most;
+        is_small = count < DOCUMENTS as usize && bytes <= most;
     }
     if !is_small {
-        discarded.fetch_add(documents.len(), Ordering::Relaxed);
+        discarded.fetch_add(bytes, Ordering::Relaxed);
     }
-    nodes.pause(asked.elapsed(), documents.len() as u64).await;
-    Ok(is_small.then_some((found.uuid, documents)))
+    nodes.pause(asked.elapsed(), bytes as u64).await;
+    Ok(is_small.then_some((found.uuid, pieces)))
 }
 
 async fn send(
     ctx: &StreamContext,
     all: &[CollectionUuid],
     sent: &mut Sent,
-    gathered: Gathered,
+    gathered: Whole,
 ) -> Result<(), StreamError> {
     sent.collections.extend(gathered.iter().map(|(uuid, _)| *uuid));
     let pack = move || {
         let (mut leaves, mut counted) = (Vec::new(), DocumentCount::default());
-        for (uuid, documents) in gathered {
+        for (uuid, pieces) in gathered {
             let (mut window, mut writer) = (Window::default(), LeafWriter::default());
-            window
-                .push(documents.into())
-                .map_err(|fault| unusable(&uuid.to_string(), fault))?;
+            for Piece { reply, spans, .. } in pieces {
+                let pushed = window.push_within(reply, &spans);
+                pushed.map_err(|fault| unusable(&uuid.to_string(), fault))?;
+            }
             writer.add(&window.take_all());
             let finished = writer.finish();
             counted.documents += u64::from(finished.documents);
