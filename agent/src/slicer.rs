@@ -46,9 +46,20 @@ impl Slicer {
 
     /// Adds a document. Returns the slice if that completes it.
     pub fn add(&mut self, document: &[u8]) -> Option<ClosedSlice> {
-        self.grow(document.len());
-        self.payload.extend_from_slice(document);
-        self.count += 1;
+        self.add_together(document.len(), [document])
+    }
+
+    /// The same for documents of `len` bytes that must stay in one slice.
+    pub fn add_together<'a>(
+        &mut self,
+        len: usize,
+        documents: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Option<ClosedSlice> {
+        self.grow(len);
+        for document in documents {
+            self.payload.extend_from_slice(document);
+            self.count += 1;
+        }
         if self.payload.len() < self.target {
             return None;
         }

@@ -4,10 +4,10 @@ use bson::Document;
 use headwater_model::limits;
 
 use super::read::ScannedRun;
-use crate::slicer::ClosedSlice;
+use crate::slicer::{ClosedSlice, Slicer};
 
 /// The documents of one slice, and the position at which the scan continues after it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Gathered {
     /// The documents.
     pub slice: ClosedSlice,
@@ -19,33 +19,29 @@ pub struct Gathered {
 
 /// Makes the slices of one part. A slice ends with a piece, since only pieces have positions.
 pub struct Gatherer {
-    open: Gathered,
-    slice_bytes: usize,
+    slicer: Slicer,
+    /// The position after the pieces so far.
+    resume: Document,
 }
 
 impl Gatherer {
     /// A slice is closed at this size.
     pub fn new(slice_bytes: usize) -> Self {
-        let open = Gathered::default();
-        Gatherer { open, slice_bytes }
+        Gatherer {
+            slicer: Slicer::new(slice_bytes, limits::SYNC_SLICE_MAX_BYTES),
+            resume: Document::new(),
+        }
     }
 
     /// Takes the next piece, and returns the slices that are complete now.
     pub fn add(&mut self, ScannedRun { piece, resume, last }: ScannedRun) -> Vec<Gathered> {
-        let (open, mut slices) = (&mut self.open, Vec::new());
-        if open.slice.count > 0 && open.slice.payload.len() + piece.bytes > limits::SYNC_SLICE_MAX_BYTES {
-            slices.push(std::mem::take(open));
-        }
-        open.slice.payload.reserve(piece.bytes);
-        for document in piece.documents() {
-            open.slice.payload.extend_from_slice(document);
-        }
-        open.slice.count += piece.spans.len() as u32;
-        (open.resume, open.last) = (resume, last);
-        if last || open.slice.payload.len() >= self.slice_bytes {
-            slices.push(std::mem::take(open));
-        }
-        slices
+        let before = std::mem::replace(&mut self.resume, resume.clone());
+        let full = self.slicer.close_if_full(piece.bytes);
+        let closed = self.slicer.add_together(piece.bytes, piece.documents());
+        let closed = closed.or_else(|| last.then(|| self.slicer.close().unwrap_or_default()));
+        let slices = [(full, before, false), (closed, resume, last)].into_iter();
+        let gathered = |(slice, resume, last): (Option<_>, _, _)| slice.map(|slice| Gathered { slice, resume, last });
+        slices.filter_map(gathered).collect()
     }
 }
 
