@@ -126,6 +126,12 @@ fn json<B: Serialize>(body: &B) -> Result<Bytes, Refusal> {
 /// The longest pause between two attempts. It is short, so that a node that is back, or has taken over, gets data soon.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
+/// The fraction of the usual pause that the oplog waits after a node that is down. Such an attempt costs the service nothing, and the
+/// agent no more than a poll; so all streams together may try as often as they may poll, and each up to four times as often as usual.
+fn pause_factor(streams: usize) -> f64 {
+    (streams as f64 / limits::IDLE_POLLS_PER_SECOND as f64).clamp(0.25, 1.0)
+}
+
 /// How long to wait for an answer: 3 s, plus 1 s per MiB of the body. A stopped node accepts connections but never
 /// answers. Repeating a call is harmless. The limit doubles with each failure, up to 60 s, so that a slow node can
 /// finish.
@@ -226,48 +232,35 @@ impl Service {
             let at = self.at.load(Ordering::Relaxed);
             let url = &self.urls[at % self.urls.len()];
             let patience = patience(body.len(), backoff.failures());
-            let attempt = self.attempt(url, path, content, body.clone());
-            let why = match tokio::time::timeout(patience, attempt).await {
-                Ok(Ok(Ok(answer))) => return Ok(answer),
-                Ok(Ok(Err(refusal))) => return Err(refusal),
-                Ok(Err(why)) => why,
-                Err(_) => format!("no answer within {} s", patience.as_secs()),
+            let call = Call {
+                url: format!("{url}{path}"),
+                key: self.key.clone(),
+                content,
+                body: body.clone(),
+            };
+            let (why, factor) = match tokio::time::timeout(patience, self.transport.post(call)).await {
+                Ok(Ok((status, body))) => match judge(status, &body) {
+                    Verdict::Answered => match serde_json::from_slice(&body) {
+                        Ok(answer) => return Ok(answer),
+                        Err(e) => (format!("the service's answer cannot be read: {e}"), 1.0),
+                    },
+                    Verdict::Refused(refusal) => return Err(refusal),
+                    Verdict::Again(why) => (why, 1.0),
+                },
+                Ok(Err(why)) if matches!(queue, Queue::Oplog) => (why, pause_factor(self.streams())),
+                Ok(Err(why)) => (why, 1.0),
+                Err(_) => (format!("no answer within {} s", patience.as_secs()), 1.0),
             };
             // Calls run at the same time. Only the first one that fails moves on to the next node, or they would skip nodes.
             let _ = self
                 .at
                 .compare_exchange(at, at.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
             drop(permit);
-            let wait = backoff.after_failure(self.host.entropy.number());
+            let wait = backoff.after_failure(self.host.entropy.number()).mul_f64(factor);
             if backoff.failures().is_power_of_two() {
                 tracing::warn!(service = %url, path, attempt = backoff.failures(), "{why}; trying again");
             }
             tokio::time::sleep(wait).await;
-        }
-    }
-
-    /// The outer error means: try again.
-    async fn attempt<R: DeserializeOwned>(
-        &self,
-        url: &str,
-        path: &str,
-        content: &'static str,
-        body: Bytes,
-    ) -> Result<Result<R, Refusal>, String> {
-        let call = Call {
-            url: format!("{url}{path}"),
-            key: self.key.clone(),
-            content,
-            body,
-        };
-        let (status, body) = self.transport.post(call).await?;
-        match judge(status, &body) {
-            Verdict::Answered => match serde_json::from_slice(&body) {
-                Ok(answer) => Ok(Ok(answer)),
-                Err(e) => Err(format!("the service's answer cannot be read: {e}")),
-            },
-            Verdict::Again(why) => Err(why),
-            Verdict::Refused(refusal) => Ok(Err(refusal)),
         }
     }
 }
@@ -305,6 +298,11 @@ mod tests {
                 "{kind:?}"
             );
         }
+    }
+
+    #[test]
+    fn only_agents_with_few_streams_try_a_node_that_is_down_more_often() {
+        assert_eq!([0, 1, 125, 250, 1000].map(pause_factor), [0.25, 0.25, 0.5, 1.0, 1.0]);
     }
 
     #[test]

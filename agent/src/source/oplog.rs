@@ -29,6 +29,9 @@ const REACH_WITHIN: Duration = Duration::from_secs(60);
 const REACH_STEP: Duration = Duration::from_millis(20);
 /// How long the server may hold back an empty batch of the tail.
 const AWAIT_DATA: Duration = Duration::from_millis(1000);
+/// The most entries of a batch of the tail: a few mebibytes of small ones. The server's own limit of 16 MiB takes fresh memory on
+/// both sides, and misses the processor's cache.
+const TAIL_BATCH_ENTRIES: i32 = 16_384;
 
 impl Member {
     async fn one_entry(
@@ -122,7 +125,8 @@ impl Member {
     pub async fn tail(&self, ts: Ts) -> Result<Batches, SourceError> {
         let command = doc! {
             "find": "oplog.rs", "filter": { "ts": { "$gte": bson::Timestamp::from(ts) } },
-            "tailable": true, "awaitData": true, "readConcern": ReadConcern::Majority.concern(),
+            "tailable": true, "awaitData": true, "batchSize": TAIL_BATCH_ENTRIES,
+            "readConcern": ReadConcern::Majority.concern(),
         };
         let command = RawDocumentBuf::try_from(&command).map_err(SourceError::answer)?;
         self.batches("local", command, Some(AWAIT_DATA)).await
