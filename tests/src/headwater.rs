@@ -295,44 +295,59 @@ impl Headwater {
 
     /// The answer to `GET path` without a key.
     pub async fn get(&self, path: &str) -> Result<String> {
-        self.get_with(path, "").await
+        let answer = self.successful(&format!("GET {path}"), None, None).await?;
+        Ok(String::from_utf8(answer)?)
     }
 
     /// The status, without starting a program for it.
     pub async fn status_by_http(&self) -> Result<Value> {
-        let key = format!("authorization: Bearer {}\r\n", self.admin_key()?);
-        Ok(serde_json::from_str(&self.get_with("/api/v1/status", &key).await?)?)
+        self.json_by_http("GET /api/v1/status", "admin.key", None).await
     }
 
     /// Sends a request for orders as an agent does.
     pub async fn orders_by_http(&self, request: &Value) -> Result<Value> {
-        let (key, body) = (
-            std::fs::read_to_string(self.node_folder().join("agent.key"))?,
-            request.to_string(),
-        );
-        let (key, length) = (key.trim(), body.len());
-        let headers =
-            format!("authorization: Bearer {key}\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n");
-        Ok(serde_json::from_str(
-            &self.request("POST /agent/v1/orders", &headers, &body).await?,
-        )?)
+        self.json_by_http("POST /agent/v1/orders", "agent.key", Some(request))
+            .await
     }
 
-    async fn get_with(&self, path: &str, headers: &str) -> Result<String> {
-        self.request(&format!("GET {path}"), headers, "").await
+    /// Sends a request with a key of the daemon's folder. It must succeed, and its answer must be JSON.
+    pub async fn json_by_http(&self, route: &str, key_file: &str, body: Option<&Value>) -> Result<Value> {
+        let answer = self
+            .successful(route, Some(&self.node_folder().join(key_file)), body)
+            .await?;
+        serde_json::from_slice(&answer).with_context(|| format!("{route}: {}", String::from_utf8_lossy(&answer)))
     }
 
-    async fn request(&self, route: &str, headers: &str, body: &str) -> Result<String> {
+    async fn successful(&self, route: &str, key: Option<&Path>, body: Option<&Value>) -> Result<Vec<u8>> {
+        let (status, answer) = self.request(route, key, body).await?;
+        let text = String::from_utf8_lossy(&answer);
+        ensure!(status == 200, "{route} was answered with {status}: {text}");
+        Ok(answer)
+    }
+
+    /// Sends a request, with the key in a file if one is given. Returns status and body.
+    pub async fn request(&self, route: &str, key: Option<&Path>, body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
         let service = self.service();
         let address = service.strip_prefix("http://").context("no address")?;
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let key = key.map(std::fs::read_to_string).transpose()?;
+        let key = key.map_or_else(String::new, |key| format!("authorization: Bearer {}\r\n", key.trim()));
+        // With HTTP 1.0, the answer is not divided into chunks.
+        let request = format!(
+            "{route} HTTP/1.0\r\nhost: {address}\r\n{key}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         let mut stream = TcpStream::connect(address).await?;
-        let request = format!("{route} HTTP/1.0\r\nhost: {address}\r\n{headers}connection: close\r\n\r\n{body}");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
-        ensure!(head.contains(" 200 "), "{head}");
-        Ok(body.to_owned())
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).await?;
+        let end = answer
+            .windows(4)
+            .position(|bytes| bytes == b"\r\n\r\n")
+            .context("no answer")?;
+        let head = String::from_utf8_lossy(&answer[..end]).into_owned();
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Ok((status.context("no status")?, answer.split_off(end + 4)))
     }
 
     /// Repeats a command with JSON output until `wanted` finds a value in it.

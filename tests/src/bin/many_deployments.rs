@@ -9,8 +9,6 @@ use bson::doc;
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_tests::usage::processor_seconds;
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 const VERSION: &str = "6.0.5";
@@ -66,21 +64,9 @@ async fn main() -> Result<()> {
 
 /// Adds a deployment through the API, since a process for each would take longer than its initial sync.
 async fn add(headwater: &Headwater, source: &ReplicaSet, number: u32) -> Result<()> {
-    let body = serde_json::json!({ "name": format!("shop-{number}"), "uri": source.uri() }).to_string();
-    let (key, length) = (headwater.admin_key()?, body.len());
-    let request = format!(
-        "POST /api/v1/deployments HTTP/1.0\r\nauthorization: Bearer {key}\r\n\
-         content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
-    );
-    let mut stream = TcpStream::connect(("127.0.0.1", headwater.port())).await?;
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    ensure!(
-        answer.split(' ').nth(1).is_some_and(|status| status.starts_with('2')),
-        "{answer}"
-    );
-    Ok(())
+    let body = serde_json::json!({ "name": format!("shop-{number}"), "uri": source.uri() });
+    let added = headwater.json_by_http("POST /api/v1/deployments", "admin.key", Some(&body));
+    added.await.map(drop)
 }
 
 /// The number of replica sets that are protected and have their first snapshot.

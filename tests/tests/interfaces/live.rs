@@ -2,15 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::released::{self, List};
 use headwater_tests::verification::until_stored;
 use headwater_tests::{Ended, Headwater, Hook, Mongod, MongodSpec, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 
 use crate::documents;
 
@@ -180,40 +179,12 @@ impl Live {
 
     /// Sends a request, with the key in a file if one is given. Returns status and body.
     pub async fn ask(&self, route: &str, key: Option<&Path>, body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
-        let service = self.headwater.service();
-        let address = service.strip_prefix("http://").context("no address")?;
-        let body = body.map(Value::to_string).unwrap_or_default();
-        let key = key.map(std::fs::read_to_string).transpose()?;
-        let key = key.map_or_else(String::new, |key| format!("authorization: Bearer {}\r\n", key.trim()));
-        // With HTTP 1.0, the answer is not divided into chunks.
-        let request = format!(
-            "{route} HTTP/1.0\r\nhost: {address}\r\n{key}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        let end = answer
-            .windows(4)
-            .position(|bytes| bytes == b"\r\n\r\n")
-            .context("no answer")?;
-        let head = String::from_utf8_lossy(&answer[..end]).into_owned();
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Ok((status.context("no status")?, answer.split_off(end + 4)))
+        self.headwater.request(route, key, body).await
     }
 
     /// Sends a request whose answer must be JSON.
     pub async fn answer(&self, route: &str, body: Option<&Value>) -> Result<Value> {
-        let admin = self.headwater.node_folder().join("admin.key");
-        let (status, answer) = self.ask(route, Some(&admin), body).await?;
-        if status != 200 {
-            bail!(
-                "{route} was answered with {status}: {}",
-                String::from_utf8_lossy(&answer)
-            );
-        }
-        serde_json::from_slice(&answer).with_context(|| format!("{route}: {}", String::from_utf8_lossy(&answer)))
+        self.headwater.json_by_http(route, "admin.key", body).await
     }
 }
 
