@@ -65,7 +65,7 @@ impl Scan {
         Ok(batch)
     }
 
-    /// The next document up to the key `last`, without reading ahead. After `None` the scan must not be used.
+    /// The next document up to the key `last`, without gathering a batch. After `None` the scan must not be used.
     pub async fn next_up_to(&mut self, last: Option<&DocumentKey>) -> Result<Option<Scanned>, HeadError> {
         while let Some(Step::Record { key, oldest, newer }) = self.merge.next(|_, _, _| false).await?
             && last.is_none_or(|last| key <= last.0)
@@ -154,7 +154,8 @@ pub(crate) fn merged(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Op
         let records = table.from(from.as_ref());
         Run::memory(records.map(|(key, record)| (key.clone(), record.clone())).collect())
     });
-    let layers = layers.map(|layer| Run::Tree(Cursor::new(blocks.clone(), Some(&layer.root), from.clone())));
+    let cursors = layers.map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), from.clone()));
+    let layers = cursors.map(|cursor| Run::Tree(cursor.reading_ahead()));
     Merge::new(layers.chain(in_memory).collect())
 }
 

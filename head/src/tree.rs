@@ -10,6 +10,7 @@
 //! ended by its own content, not because the records ended or a large record followed.
 
 mod cursor;
+mod read_ahead;
 mod writer;
 
 pub use cursor::{Cursor, Position, find};

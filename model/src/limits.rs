@@ -129,6 +129,11 @@ pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
+/// A scan requests its leaves in batches of this size, and holds up to three of them for each layer. At 30 ms for a request to a
+/// bucket, that gives 70 MB/s for each collection.
+pub const READ_AHEAD_BYTES: u64 = MIB as u64;
+/// Requests for one such batch that run at once, if its leaves are scattered over packs: half of the usual 16.
+pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
 /// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.
 pub const COMPACT_CHEAP_FACTOR: u64 = 4;
 

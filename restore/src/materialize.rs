@@ -19,7 +19,7 @@ use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::{entry, touched};
 use headwater_protocol::slices::documents;
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
@@ -97,6 +97,13 @@ impl Blocks for Overlay {
             self.scratch.get(id).await
         } else {
             self.repository.get(id).await
+        }
+    }
+
+    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        match ids.iter().all(|id| self.scratch.contains(*id)) {
+            true => self.scratch.read_ahead(ids),
+            false => self.repository.read_ahead(ids),
         }
     }
 

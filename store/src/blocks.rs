@@ -1,10 +1,15 @@
 //! The interface of a blockstore that a head uses.
 
+use std::pin::Pin;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::BlockId;
 
 use crate::objects::StoreError;
+
+/// Blocks that are being read, in the order in which they were requested.
+pub type Reading = Pin<Box<dyn Future<Output = Vec<Option<Bytes>>> + Send + Sync>>;
 
 /// Content-addressed blocks. A block's id follows from its raw bytes ([`crate::block_id`]).
 #[async_trait]
@@ -13,6 +18,11 @@ pub trait Blocks: Send + Sync + 'static {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError>;
     /// Reads and verifies a block.
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError>;
+    /// Begins to read and verify blocks in the background. Any of them may be absent from the result, which may also end early;
+    /// [`Blocks::get`] then reads the block, or names the error.
+    fn read_ahead(&self, _ids: Vec<BlockId>) -> Reading {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// Whether the block is stored, or waits for a flush.
     fn contains(&self, id: BlockId) -> bool;
     /// Makes every block put so far durable.

@@ -30,3 +30,96 @@ pub fn blocks(set: &ReplicaSetContext) -> Arc<dyn Blocks> {
 pub async fn manifest(set: &ReplicaSetContext, incarnation: Incarnation, name: &str) -> Result<Bytes, StoreError> {
     set.repository.images(incarnation).get(name).await
 }
+
+#[cfg(test)]
+mod tests {
+    use headwater_head::HeadError;
+    use headwater_head::tree::{Cursor, Position, Root, TreeWriter};
+    use headwater_host::Host;
+    use headwater_store::backend::memory::{Fault, MemoryObjects};
+    use headwater_store::pack::{PackSettings, PackStore};
+
+    use super::*;
+
+    /// Records of a kilobyte: 400 leaves, so that the batches reach their full size, and cross the end of an interior node.
+    const RECORDS: u32 = 32_000;
+
+    fn value(number: u32) -> Vec<u8> {
+        number.to_le_bytes().repeat(256)
+    }
+
+    async fn open(objects: &MemoryObjects) -> Arc<PackStore> {
+        let (objects, host) = (Arc::new(objects.clone()), Host::real().unwrap());
+        let opened = PackStore::open(objects, &host, "p/", Epoch(1), PackSettings::default());
+        opened.await.unwrap()
+    }
+
+    async fn written() -> (MemoryObjects, Root) {
+        let objects = MemoryObjects::new();
+        let store = open(&objects).await;
+        let mut writer = TreeWriter::new(store.clone());
+        for number in 0..RECORDS {
+            writer.add(number.to_be_bytes(), &value(number)).await.unwrap();
+        }
+        let root = writer.finish().await.unwrap().unwrap();
+        store.flush().await.unwrap();
+        (objects, root)
+    }
+
+    /// Verifies and counts all records but those of every leaf that `skips` names.
+    async fn scan(store: Arc<PackStore>, root: &Root, skips: impl Fn(u32) -> bool) -> Result<u32, HeadError> {
+        let (mut cursor, mut next, mut leaves) = (Cursor::new(store, Some(root), None).reading_ahead(), 0, 0);
+        loop {
+            match cursor.position() {
+                Position::End => return Ok(next),
+                Position::Record(_) => {
+                    let (key, found) = cursor.record().unwrap();
+                    assert!(key == next.to_be_bytes()[..] && found == value(next), "{next}");
+                    next += 1;
+                    cursor.skip();
+                }
+                Position::Subtree { level, entry } => {
+                    leaves += u32::from(level == 0);
+                    if level == 0 && skips(leaves) {
+                        next += entry.records as u32;
+                        cursor.skip();
+                    } else {
+                        cursor.open().await?;
+                    }
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_scan_needs_far_fewer_requests_than_blocks_and_may_skip_what_it_has_requested() {
+        let (objects, root) = written().await;
+        let (store, before) = (open(&objects).await, objects.calls());
+        assert_eq!(scan(store.clone(), &root, |_| false).await.unwrap(), RECORDS);
+        let (requests, blocks) = (objects.calls() - before, store.stats().blocks);
+        assert!(requests < blocks / 4, "{requests} for {blocks}");
+        assert_eq!(scan(store, &root, |leaf| leaf % 70 == 0).await.unwrap(), RECORDS);
+    }
+
+    #[tokio::test]
+    async fn a_batch_that_fails_is_read_again_and_damage_in_one_is_reported() {
+        let (objects, root) = written().await;
+        let (store, failing) = (open(&objects).await, objects.calls() + 60);
+        objects.set_hook(move |call| match call.number == failing {
+            true => Fault::Before(StoreError::unavailable(call.key, "for a moment")),
+            false => Fault::Succeed,
+        });
+        assert_eq!(scan(store, &root, |_| false).await.unwrap(), RECORDS);
+        assert!(objects.calls() > failing);
+
+        let mut contents = objects.contents();
+        let pack = contents.values_mut().max_by_key(|pack| pack.len()).unwrap();
+        let mut bytes = pack.to_vec();
+        bytes[pack.len() / 2..][..8].fill(0xAA);
+        *pack = bytes.into();
+        let store = open(&MemoryObjects::holding(contents)).await;
+        let failed = scan(store.clone(), &root, |_| false).await;
+        assert!(matches!(failed, Err(HeadError::Store(StoreError::Damaged { .. }))));
+        assert_eq!(store.take_read_errors().len(), 1);
+    }
+}

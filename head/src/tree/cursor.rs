@@ -8,6 +8,7 @@ use headwater_model::limits;
 use headwater_store::blocks::Blocks;
 
 use super::Root;
+use super::read_ahead::ReadAhead;
 use crate::error::HeadError;
 
 /// A position before a record or before an unopened subtree. It moves forward only.
@@ -17,6 +18,7 @@ pub struct Cursor {
     blocks: Arc<dyn Blocks>,
     from: Option<Bytes>,
     path: Vec<Open>,
+    ahead: Option<Box<ReadAhead>>,
 }
 
 /// The next item of a cursor.
@@ -54,7 +56,18 @@ impl Cursor {
             })
             .into_iter()
             .collect();
-        Cursor { blocks, from, path }
+        Cursor {
+            blocks,
+            from,
+            path,
+            ahead: None,
+        }
+    }
+
+    /// For a caller that opens most subtrees: the cursor also holds the next leaves, see [`limits::READ_AHEAD_BYTES`].
+    pub fn reading_ahead(self) -> Self {
+        let ahead = Some(Box::default());
+        Cursor { ahead, ..self }
     }
 
     /// The next item.
@@ -95,7 +108,7 @@ impl Cursor {
 
     /// Opens the next subtree; does nothing before a record or at the end.
     pub async fn open(&mut self) -> Result<(), HeadError> {
-        let Some(Open::Interior { node, at }) = self.path.last_mut() else {
+        let Some(Open::Interior { node, at }) = self.path.last() else {
             return Ok(());
         };
         let (level, id) = (node.level - 1, node.children[*at].id);
@@ -103,7 +116,11 @@ impl Cursor {
         if self.path.len() > limits::TREE_MAX_LEVELS {
             return Err(fault(NodeFault::TooDeep));
         }
-        let decoded = Node::decode(self.blocks.get(id).await?, level).map_err(fault)?;
+        let raw = match &mut self.ahead {
+            Some(ahead) if level == 0 => ahead.read(&*self.blocks, &node.children[*at..]).await?,
+            _ => self.blocks.get(id).await?,
+        };
+        let decoded = Node::decode(raw, level).map_err(fault)?;
         if let Some(Open::Interior { at, .. }) = self.path.last_mut() {
             *at += 1;
         }

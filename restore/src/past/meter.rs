@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
-use headwater_store::blocks::Blocks;
+use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -92,6 +92,16 @@ impl Blocks for Counted {
             recent.truncate(RECENT_BLOCKS);
         }
         Ok(block)
+    }
+
+    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        let (reading, meter) = (self.blocks.read_ahead(ids), self.meter.clone());
+        Box::pin(async move {
+            let blocks = reading.await;
+            let bytes: usize = blocks.iter().flatten().map(Bytes::len).sum();
+            meter.add(bytes as u64).await;
+            blocks
+        })
     }
 
     fn contains(&self, id: BlockId) -> bool {

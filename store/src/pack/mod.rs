@@ -17,6 +17,7 @@ pub mod format;
 pub mod groom;
 mod live_blocks;
 mod open;
+mod read_ahead;
 mod repair;
 mod state;
 mod stats;
@@ -37,7 +38,7 @@ use headwater_model::{BlockId, Epoch, limits};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::block_id::BlockNaming;
-use crate::blocks::Blocks;
+use crate::blocks::{Blocks, Reading};
 use crate::fence::Fence;
 use crate::objects::{Objects, StoreError};
 use cache::BlockCache;
@@ -336,6 +337,11 @@ impl Blocks for PackStore {
         };
         self.inner.cache().insert(id, raw.clone());
         Ok(raw)
+    }
+
+    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        let read = read_ahead::read(self.inner.clone(), self.host.clone(), ids);
+        Box::pin(self.host.spawn(read).map(Result::unwrap_or_default))
     }
 
     fn contains(&self, id: BlockId) -> bool {
