@@ -88,7 +88,8 @@ impl Candidates {
     pub fn add(&mut self, states: [Option<Lookup<'_>>; 2]) {
         let tables = states.iter().flatten().flat_map(|state| &state.tables);
         let records = tables.flat_map(|table| Table::from(table, None));
-        self.in_memory.extend(records.map(|(key, _)| key.clone()));
+        self.in_memory
+            .extend(records.map(|(key, _)| Bytes::copy_from_slice(key)));
         let mut stacks = states.map(|state| state.map(|state| state.layers).unwrap_or_default().into_iter());
         while stacks.iter().any(|layers| layers.len() > 0) {
             let layers = stacks.each_mut().map(Iterator::next);

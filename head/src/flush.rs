@@ -8,7 +8,7 @@ use headwater_store::blocks::Blocks;
 
 use crate::collection::Layer;
 use crate::error::HeadError;
-use crate::memtable::Table;
+use crate::memtable::{Held, Table};
 use crate::tree::TreeWriter;
 use crate::yield_budget::YieldBudget;
 
@@ -65,12 +65,10 @@ async fn write(table: &Table, blocks: &Arc<dyn Blocks>, pace: &mut YieldBudget) 
 }
 
 /// Whether the record is a whole document, as in a bottom layer.
-fn is_plain(record: &Record) -> bool {
-    matches!(
-        record,
-        Record::Document {
-            place: CappedOrder::None | CappedOrder::Keep(_),
-            ..
-        }
-    )
+fn is_plain(record: Held<'_>) -> bool {
+    match record {
+        Held::Document(_) => true,
+        Held::Record(Record::Document { place, .. }) => !matches!(place, CappedOrder::Fresh(_)),
+        Held::Record(Record::Deleted | Record::Changes(_)) => false,
+    }
 }

@@ -391,7 +391,7 @@ impl Head {
             pending => pending,
         };
         let mut record = Record::Document {
-            doc: Bytes::copy_from_slice(&doc),
+            doc,
             place: collection.take_place(),
         };
         if let Some(changes) = pending {

@@ -2,6 +2,9 @@
 //!
 //! A table belongs to one collection. A frozen table is immutable and waits to be flushed.
 
+mod appended;
+
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
@@ -9,8 +12,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::diff::DiffFault;
-use headwater_oplog::record::Record;
+use headwater_oplog::record::{CappedOrder, PLAIN_DOCUMENT, Record};
 
+use self::appended::Appended;
 use crate::sort_key::SortKey;
 
 /// About what a record costs besides its own bytes: the tree node and the allocations.
@@ -19,7 +23,11 @@ const OVERHEAD: usize = 160;
 /// The changes of one collection, by document key.
 #[derive(Debug, Default)]
 pub struct Table {
+    appended: Appended,
+    /// A record here takes the place of an appended document with its key.
     records: BTreeMap<SortKey, Slot>,
+    /// How many do.
+    superseded: usize,
     bytes: usize,
     oversized: bool,
 }
@@ -31,13 +39,61 @@ struct Slot {
     weight: usize,
 }
 
+/// A record within a table.
+#[derive(Clone, Copy, Debug)]
+pub enum Held<'a> {
+    /// The BSON of a document that has no place.
+    Document(&'a [u8]),
+    /// Any record.
+    Record(&'a Record),
+}
+
+impl Held<'_> {
+    /// A record that outlives the table.
+    pub fn to_record(self) -> Record {
+        match self {
+            Held::Document(doc) => Record::Document {
+                doc: Bytes::copy_from_slice(doc),
+                place: CappedOrder::None,
+            },
+            Held::Record(record) => record.clone(),
+        }
+    }
+
+    /// See [`Record::encode`].
+    pub fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            Held::Document(doc) => {
+                out.push(PLAIN_DOCUMENT);
+                out.extend_from_slice(doc);
+            }
+            Held::Record(record) => record.encode(out),
+        }
+    }
+}
+
 impl Table {
-    /// Composes a new record with the one that is there. The record should own its bytes.
+    /// Composes a copy of a new record with the one that is there.
     ///
     /// After an error the document's record is missing, so the table must not be used further.
     pub fn put(&mut self, key: Bytes, newer: Record) -> Result<(), DiffFault> {
+        if let Record::Document { doc, place } = &newer
+            && *place == CappedOrder::None
+            && self.appended.takes(&key, doc)
+            && (self.records.last_key_value()).is_none_or(|(last, _)| *last.bytes() < key)
+        {
+            self.appended.push(&key, doc);
+            // It counts as much as a record in the tree, since a scan makes one of it.
+            self.bytes += newer.weight() + key.len() + OVERHEAD;
+            return Ok(());
+        }
+        let mut newer = newer.detached();
         match self.records.entry(SortKey::new(key)) {
             Entry::Vacant(vacant) => {
+                if let Some(older) = self.appended.get(vacant.key().bytes()) {
+                    newer = Record::compose(Held::Document(older).to_record(), newer)?;
+                    self.superseded += 1;
+                }
                 let weight = newer.weight();
                 self.bytes += weight + vacant.key().bytes().len() + OVERHEAD;
                 self.oversized |= weight >= limits::PENDING_CHANGES_MAX_BYTES && matches!(newer, Record::Changes(_));
@@ -63,26 +119,39 @@ impl Table {
     }
 
     /// The record of a document.
-    pub fn get(&self, key: &Bytes) -> Option<&Record> {
-        self.records.get(&SortKey::new(key.clone())).map(|slot| &slot.record)
+    pub fn get(&self, key: &Bytes) -> Option<Record> {
+        match self.records.get(&SortKey::new(key.clone())) {
+            Some(slot) => Some(slot.record.clone()),
+            None => self.appended.get(key).map(|doc| Held::Document(doc).to_record()),
+        }
     }
 
     /// All records from a key on, in order.
-    pub fn from(&self, key: Option<&Bytes>) -> impl Iterator<Item = (&Bytes, &Record)> {
+    pub fn from(&self, key: Option<&Bytes>) -> impl Iterator<Item = (&[u8], Held<'_>)> {
         let start = key.map_or(Bound::Unbounded, |key| Bound::Included(SortKey::new(key.clone())));
-        self.records
-            .range((start, Bound::Unbounded))
-            .map(|(key, slot)| (key.bytes(), &slot.record))
+        let records = self.records.range((start, Bound::Unbounded));
+        let records = records.map(|(key, slot)| (&key.bytes()[..], Held::Record(&slot.record)));
+        let appended = self.appended.from(key.map_or(&[], |key| key));
+        let appended = appended.map(|(key, doc)| (key, Held::Document(doc)));
+        let (mut records, mut appended) = (records.peekable(), appended.peekable());
+        std::iter::from_fn(move || match records.peek().zip(appended.peek()) {
+            None => records.next().or_else(|| appended.next()),
+            Some(((record, _), (document, _))) => match record.cmp(document) {
+                Ordering::Less => records.next(),
+                Ordering::Equal => appended.next().and(records.next()),
+                Ordering::Greater => appended.next(),
+            },
+        })
     }
 
     /// The number of documents with a record.
     pub fn len(&self) -> usize {
-        self.records.len()
+        self.appended.len() + self.records.len() - self.superseded
     }
 
     /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.len() == 0
     }
 
     /// About how many bytes of memory it takes.
@@ -99,7 +168,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_oplog::record::{CappedOrder, Change, ChangeBody};
+    use headwater_oplog::record::{Change, ChangeBody};
+    use proptest::prelude::*;
 
     fn change(len: usize) -> Record {
         let body = ChangeBody::V2(Bytes::from(vec![0; len]));
@@ -136,14 +206,55 @@ mod tests {
             table.put(key.clone(), document(1)).unwrap();
         }
         keys.sort();
-        assert_eq!(table.from(None).map(|(key, _)| key.clone()).collect::<Vec<_>>(), keys);
+        assert_eq!(table.from(None).map(|(key, _)| key).collect::<Vec<_>>(), keys);
         assert_eq!(table.from(Some(&keys[3])).count(), keys.len() - 3);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn a_table_is_a_map_of_composed_records_whichever_keys_ascend(
+            puts in prop::collection::vec((prop_oneof![4 => 0..2i32, 1 => -50..20i32], prop::option::weighted(0.9, 5..5000usize)), 0..300),
+            from in 0..400u32,
+        ) {
+            let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+            let (mut table, mut expected) = (Table::default(), BTreeMap::new());
+            for ((offset, len), number) in puts.into_iter().zip(50u32..) {
+                let (key, record) = (key(number.saturating_add_signed(offset)), len.map_or(Record::Deleted, document));
+                table.put(key.clone(), record.clone()).unwrap();
+                expected.insert(key, record);
+            }
+            prop_assert_eq!(table.len(), expected.len());
+            for key in (0..400).map(key) {
+                prop_assert_eq!(table.get(&key), expected.get(&key).cloned());
+            }
+            let from = key(from);
+            let found = table.from(Some(&from)).map(|(key, held)| {
+                let (mut encoded, mut of_record) = (Vec::new(), Vec::new());
+                held.encode(&mut encoded);
+                held.to_record().encode(&mut of_record);
+                assert_eq!(encoded, of_record);
+                (Bytes::copy_from_slice(key), held.to_record())
+            });
+            prop_assert_eq!(found.collect::<Vec<_>>(), Vec::from_iter(expected.split_off(&from)));
+        }
+    }
+
+    #[test]
+    fn only_small_documents_after_all_other_keys_are_appended() {
+        let mut table = Table::default();
+        for (key, len) in [(2, 50), (4, 50), (3, 50), (4, 60), (7, 5000), (6, 50), (8, 50)] {
+            table.put(vec![key].into(), document(len)).unwrap();
+        }
+        let appended: Vec<_> = table.appended.from(&[]).map(|(key, _)| key[0]).collect();
+        assert_eq!((appended, table.len()), (vec![2, 4, 8], 6));
     }
 
     #[test]
     fn what_is_replaced_no_longer_counts() {
         let mut table = Table::default();
         let key = Bytes::from_static(b"k");
+        table.put(key.clone(), Record::Deleted).unwrap();
         table.put(key.clone(), document(1000)).unwrap();
         let one = table.bytes();
         for _ in 0..10 {

@@ -112,7 +112,7 @@ impl Lookup {
         let mut collection = Collection::new(of.definition(), of.generation);
         for table in of.frozen.iter().map(Arc::as_ref).chain([&of.active]) {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
-                let put = collection.put(key.0.clone(), record.clone());
+                let put = collection.put(key.0.clone(), record);
                 put.map_err(|fault| HeadError::Change {
                     collection: of.uuid(),
                     key: key.clone(),
@@ -152,7 +152,8 @@ pub(crate) fn merged(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Op
     let tables = collection.frozen.iter().map(Arc::as_ref).chain([&collection.active]);
     let in_memory = tables.map(|table| {
         let records = table.from(from.as_ref());
-        Run::memory(records.map(|(key, record)| (key.clone(), record.clone())).collect())
+        let records = records.map(|(key, held)| (Bytes::copy_from_slice(key), held.to_record()));
+        Run::memory(records.collect())
     });
     let cursors = layers.map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), from.clone()));
     let layers = cursors.map(|cursor| Run::Tree(cursor.reading_ahead()));
@@ -169,7 +170,7 @@ pub(crate) async fn known(
     let tables = [&collection.active]
         .into_iter()
         .chain(collection.frozen.iter().rev().map(Arc::as_ref));
-    let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0).cloned()).collect();
+    let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0)).collect();
     let mut known: Option<Record> = None;
     let mut in_memory = in_memory.into_iter();
     let mut layers = collection.layers.iter().rev();

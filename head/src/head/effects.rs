@@ -76,7 +76,7 @@ impl Head {
                     // its place.
                     let is_new = is_new || inserted && !collection.held.is_empty();
                     let record = Record::Document {
-                        doc: Bytes::copy_from_slice(&doc),
+                        doc,
                         place: if is_new { place.fresh() } else { place },
                     };
                     let grown = collection.put(key.0, record)?;
@@ -92,10 +92,9 @@ impl Head {
                 collection: uuid,
                 named,
                 key,
-                change,
+                mut change,
             } => {
                 if let Some(collection) = self.collections.get_mut(&uuid) {
-                    let mut change = change.detached();
                     change.place = if change.upsert.is_some() {
                         collection.take_place()
                     } else {
