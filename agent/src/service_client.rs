@@ -114,6 +114,17 @@ fn judge(status: u16, body: &[u8]) -> Verdict {
     }
 }
 
+/// The result of a call that was answered. The outer error means that the agent tries again.
+fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, Refusal>, String> {
+    match judge(status, body) {
+        Verdict::Answered => serde_json::from_slice(body)
+            .map(Ok)
+            .map_err(|e| format!("the service's answer cannot be read: {e}")),
+        Verdict::Again(why) => Err(why),
+        Verdict::Refused(refusal) => Ok(Err(refusal)),
+    }
+}
+
 fn json<B: Serialize>(body: &B) -> Result<Bytes, Refusal> {
     serde_json::to_vec(body).map(Bytes::from).map_err(|e| {
         Refusal::new(
@@ -238,18 +249,15 @@ impl Service {
                 content,
                 body: body.clone(),
             };
-            let (why, factor) = match tokio::time::timeout(patience, self.transport.post(call)).await {
-                Ok(Ok((status, body))) => match judge(status, &body) {
-                    Verdict::Answered => match serde_json::from_slice(&body) {
-                        Ok(answer) => return Ok(answer),
-                        Err(e) => (format!("the service's answer cannot be read: {e}"), 1.0),
-                    },
-                    Verdict::Refused(refusal) => return Err(refusal),
-                    Verdict::Again(why) => (why, 1.0),
-                },
-                Ok(Err(why)) if matches!(queue, Queue::Oplog) => (why, pause_factor(self.streams())),
-                Ok(Err(why)) => (why, 1.0),
-                Err(_) => (format!("no answer within {} s", patience.as_secs()), 1.0),
+            let posted = tokio::time::timeout(patience, self.transport.post(call)).await;
+            let factor = match (&posted, queue) {
+                (Ok(Err(_)), Queue::Oplog) => pause_factor(self.streams()),
+                _ => 1.0,
+            };
+            let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {} s", patience.as_secs())));
+            let why = match posted.and_then(|(status, body)| outcome(status, &body)) {
+                Ok(outcome) => return outcome,
+                Err(why) => why,
             };
             // Calls run at the same time. Only the first one that fails moves on to the next node, or they would skip nodes.
             let _ = self
