@@ -67,7 +67,7 @@ async fn read(node: &Member) -> Result<Indexes, SourceError> {
 
 fn entry(item: &RawDocument) -> Option<(CollectionUuid, Vec<RawDocumentBuf>)> {
     let metadata = item.get_document("md").ok()?;
-    let uuid = metadata.get_document("options").ok()?.get_binary("uuid").ok()?;
+    let uuid = listing::uuid_in(metadata.get_document("options").ok()?)?;
     let specs = metadata.get_array("indexes").ok()?.into_iter().map(|index| {
         let index = index
             .ok()?
@@ -75,7 +75,7 @@ fn entry(item: &RawDocument) -> Option<(CollectionUuid, Vec<RawDocumentBuf>)> {
             .filter(|index| matches!(index.get_bool("ready"), Ok(true)))?;
         listing::index(index.get_document("spec").ok()?).ok()?
     });
-    CollectionUuid::from_slice(uuid.bytes).zip(specs.collect())
+    Some((uuid, specs.collect::<Option<_>>()?))
 }
 
 /// Groups the collections with the same options and stored indexes. No group is empty.

@@ -121,8 +121,12 @@ pub async fn list_databases(
 }
 
 fn identity(item: &RawDocument) -> Option<CollectionUuid> {
-    let uuid = item.get_document("info").ok()?.get_binary("uuid").ok()?;
-    CollectionUuid::from_slice(uuid.bytes)
+    uuid_in(item.get_document("info").ok()?)
+}
+
+/// The field `uuid` of a document.
+pub(super) fn uuid_in(document: &RawDocument) -> Option<CollectionUuid> {
+    CollectionUuid::from_slice(document.get_binary("uuid").ok()?.bytes)
 }
 
 /// The options as they are stored. Every time series is clustered, which the listing of one without a view leaves out.
