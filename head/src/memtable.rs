@@ -20,13 +20,18 @@ use crate::sort_key::SortKey;
 /// About what a record costs besides its own bytes: the tree node and the allocations.
 const OVERHEAD: usize = 160;
 
+/// About how many bytes of memory a new record of this weight takes in the tree.
+fn memory(key: &[u8], weight: usize) -> usize {
+    key.len() + weight + OVERHEAD
+}
+
 /// The changes of one collection, by document key.
 #[derive(Debug, Default)]
 pub struct Table {
     appended: Appended,
     /// A record here takes the place of an appended document with its key.
     records: BTreeMap<SortKey, Slot>,
-    /// How many do.
+    /// The number of appended documents that have such a record.
     superseded: usize,
     bytes: usize,
     oversized: bool,
@@ -84,7 +89,7 @@ impl Table {
         {
             self.appended.push(&key, doc);
             // It counts as much as a record in the tree, since a scan makes one of it.
-            self.bytes += newer.weight() + key.len() + OVERHEAD;
+            self.bytes += memory(&key, newer.weight());
             return Ok(());
         }
         let mut newer = newer.detached();
@@ -95,7 +100,7 @@ impl Table {
                     self.superseded += 1;
                 }
                 let weight = newer.weight();
-                self.bytes += weight + vacant.key().bytes().len() + OVERHEAD;
+                self.bytes += memory(vacant.key().bytes(), weight);
                 self.oversized |= weight >= limits::PENDING_CHANGES_MAX_BYTES && matches!(newer, Record::Changes(_));
                 vacant.insert(Slot { record: newer, weight });
             }
@@ -254,6 +259,7 @@ mod tests {
     fn what_is_replaced_no_longer_counts() {
         let mut table = Table::default();
         let key = Bytes::from_static(b"k");
+        // This puts the key into the tree. An appended document counts until the flush, even if it is replaced.
         table.put(key.clone(), Record::Deleted).unwrap();
         table.put(key.clone(), document(1000)).unwrap();
         let one = table.bytes();
