@@ -42,8 +42,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Compresses the leaves of one collection. It keeps its buffers, since allocating them again for each leaf took 4 % of an
-/// agent's time.
+/// Compresses the leaves of one collection. It keeps its buffers, so that no leaf has to allocate them again.
 #[derive(Default)]
 pub struct Encoder {
     tags: Vec<u8>,
@@ -182,7 +181,7 @@ impl<'a> Splitter<'a> {
         self.spare.clear();
         for mut field in self.fields.drain(1..).rev() {
             field.offsets.clear();
-            // Otherwise leaves with ever other fields would leave all vectors at the greatest size.
+            // Otherwise each vector would grow to the largest size if the fields differ from leaf to leaf.
             field.offsets.shrink_to(KEPT_OFFSETS);
             self.spare.push(field.offsets);
         }

@@ -125,7 +125,7 @@ impl<'a> Values<'a> {
         from.random.split_off(..take_length(&mut from.regular)?).map(Values)
     }
 
-    /// Takes the rest of a column of strings that has no dictionary.
+    /// Decodes a string column without a dictionary. The caller has read its first byte, which is 0.
     pub fn strings(from: &mut Streams<&'a [u8]>) -> Option<Self> {
         from.text.split_off(..take_length(&mut from.regular)?).map(Values)
     }
@@ -161,7 +161,7 @@ impl<'a> Values<'a> {
 }
 
 impl<'a> Dictionary<'a> {
-    /// Takes the rest of a column of strings that has so many entries.
+    /// Decodes a dictionary-encoded string column. The caller has read its first byte, the number of `entries`.
     pub fn decode(from: &mut Streams<&'a [u8]>, entries: u8) -> Option<Self> {
         let len = take_length(&mut from.regular)?;
         let mut text = Values(from.text);

@@ -21,7 +21,7 @@ struct Extent {
     blocks: Vec<(usize, usize)>,
 }
 
-/// Joins the blocks that are adjacent in a pack, whatever their order. Others than packed ones are left out.
+/// Joins the blocks that are adjacent in a pack, whatever their order. Pending and unknown blocks are left out.
 fn extents(places: impl Iterator<Item = Option<BlockState>>) -> Vec<Extent> {
     let packed = places.enumerate().filter_map(|(position, place)| match place? {
         BlockState::Packed { key, range } => Some((key, range.start, range.end, position)),
