@@ -12,9 +12,14 @@ use crate::source::{Member, SourceError, uuid};
 
 /// Documents to sample for each part, to find its boundaries.
 const SAMPLE_PER_PART: u32 = 24;
-/// Documents to sample to judge the order. In the largest collection that is not split they are 4 MiB apart, well within the
-/// window.
-const SAMPLE_OF_ORDER: u32 = 256;
+/// Documents to read at each end of a collection and of its index, to judge the order. The two ends of the index together have
+/// about as many as a leaf, so they show stray documents that are frequent enough to lie in most leaves.
+///
+/// `$sample` is too expensive for this: MongoDB 6.0 reads 4 MiB of random documents for it however few are requested, which took
+/// 1.4 GB of pages for a source of 3.2 GB.
+const AT_EACH_END: i32 = 128;
+/// The outermost documents are left out, since single ones with unusual ids gather there.
+const OUTERMOST: i32 = 8;
 /// From this size on, finding a document in the index costs little beside sending it.
 const LARGE_DOCUMENT_BYTES: u64 = 4 << 10;
 
@@ -48,7 +53,7 @@ pub async fn choose(
     }
     let parts = plan::parts_wanted(size.bytes, settings.split_over_bytes, settings.split_max_parts);
     if parts > 1 {
-        let bounds = plan::boundaries(&sample(node, found, parts * SAMPLE_PER_PART).await?, parts);
+        let bounds = boundaries(node, found, parts).await?;
         return Ok(if bounds.is_empty() {
             Method::Natural
         } else {
@@ -63,15 +68,34 @@ pub async fn choose(
         return Ok(Method::Ranges(Vec::new()));
     }
     // Only speed depends on the answers, so a server may refuse them.
-    let ids = sample(node, found, SAMPLE_OF_ORDER).await.unwrap_or_default();
-    let places = record_ids(node, found, &ids).await.unwrap_or_default();
-    Ok(match disorder(&places).saturating_mul(document) > window / 2 {
-        true => Method::Ranges(plan::boundaries(
-            &ids,
-            settings.split_max_parts.min(settings.scans_at_once as u32),
-        )),
-        false => Method::Natural,
-    })
+    let places = places_of_ends(node, found).await.unwrap_or_default();
+    if disorder(&places).saturating_mul(document) <= window / 2 {
+        return Ok(Method::Natural);
+    }
+    let parts = settings.split_max_parts.min(settings.scans_at_once as u32);
+    Ok(Method::Ranges(boundaries(node, found, parts).await.unwrap_or_default()))
+}
+
+/// The boundaries of so many parts of about equal size.
+async fn boundaries(node: &Member, found: &FoundCollection, parts: u32) -> Result<Vec<RawDocumentBuf>, SourceError> {
+    let ids = sample(node, found, parts * SAMPLE_PER_PART).await?;
+    Ok(plan::boundaries(&ids, parts))
+}
+
+/// The [`record_ids`] of the first and the last documents, in natural order and in that of `_id`.
+async fn places_of_ends(node: &Member, found: &FoundCollection) -> Result<Vec<u64>, SourceError> {
+    let mut ids = Vec::new();
+    for sort in [1, -1]
+        .into_iter()
+        .flat_map(|way| [rawdoc! { "$natural": way }, rawdoc! { "_id": way }])
+    {
+        let command = rawdoc! {
+            "find": uuid(found.uuid), "filter": {}, "sort": sort, "skip": OUTERMOST, "limit": AT_EACH_END,
+            "projection": { "_id": 1 }, "readConcern": { "level": "majority" },
+        };
+        ids.extend(all(node, found, command).await?);
+    }
+    record_ids(node, found, &ids).await
 }
 
 /// By how many documents one is stored before another with a lower `_id`, at most. `places` are in the order of `_id`.

@@ -307,3 +307,69 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
     }
     agent.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_collections_far_from_the_order_of_their_ids_are_sampled_and_read_through_the_index() {
+    let host = Host::real().unwrap();
+    let set = ReplicaSet::start(1, &[]).await;
+    let client = set.client().await;
+    type Id = fn(i32) -> i32;
+    let orders: [(&str, Id, bool); 7] = [
+        ("ascending", |n| n, false),
+        ("nearly ascending", |n| n ^ 127, false),
+        ("one late", |n| if n == 2000 { -1 } else { n }, false),
+        ("two writers", |n| ((n % 2) << 20) + n, true),
+        ("random", i32::reverse_bits, true),
+        (
+            "random later",
+            |n| {
+                if n < 1000 {
+                    n
+                } else {
+                    (n.reverse_bits() >> 1) & i32::MAX
+                }
+            },
+            true,
+        ),
+        (
+            "backfill",
+            |n| if n < 4000 { 2 * n } else { 2 * 41 * (n - 4000) + 1 },
+            true,
+        ),
+    ];
+    for (name, id, _) in orders {
+        let documents = (0..4096).map(|n| doc! { "_id": id(n), "text": "x".repeat(200) });
+        let collection = client.database("shop").collection::<Document>(name);
+        collection.insert_many(documents).await.unwrap();
+    }
+    let receiver = Receiver::start(&host).await;
+    protect(&receiver, &set.uri());
+    let agent = Agent::start_with(&host, &receiver, |settings| settings.slice_bytes = 64 << 10);
+    check::caught_up(&receiver, &client).await;
+    check::every_document_is_there(&receiver, &client).await;
+    agent.stop().await;
+    let status = client
+        .database("admin")
+        .run_command(doc! { "serverStatus": 1 })
+        .await
+        .unwrap();
+    let stages = status
+        .get_document("metrics")
+        .unwrap()
+        .get_document("aggStageCounters")
+        .unwrap();
+    assert_eq!(stages.get_i64("$sample").unwrap(), 4);
+    let kept = receiver.kept();
+    for (name, _, by_index) in orders {
+        let meta = kept
+            .begun
+            .as_ref()
+            .unwrap()
+            .1
+            .iter()
+            .find(|meta| meta.name == name)
+            .unwrap();
+        let parts = kept.parts.keys().filter(|(uuid, _)| *uuid == meta.uuid).count();
+        assert_eq!(parts > 1, by_index, "{name}");
+    }
+}
