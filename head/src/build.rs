@@ -4,9 +4,10 @@
 //! documents are sorted in memory first. This needs only those slices, so several runs are built at once while the transfer
 //! continues. At the end the runs are merged, at most
 //! [`limits::MERGE_FAN_IN`] at a time. So memory is bounded for any collection: by the slices of the runs being built,
-//! or by one node per level of each run being merged. Where runs do not overlap, as when documents were scanned in the
-//! order of their `_id`s, whole subtrees are taken over. Other merges leave blocks behind that nothing refers to.
+//! or by one node per level of each run being merged. Runs that do not overlap, as when documents were scanned in the
+//! order of their `_id`s, are concatenated: whole subtrees are taken over. Merges leave blocks behind that nothing refers to.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -47,6 +48,8 @@ pub struct Built {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortedRun {
     root: Option<Root>,
+    /// Its least key, which a root does not name.
+    first: Bytes,
     next_place: u64,
 }
 
@@ -84,6 +87,7 @@ impl Builder {
         }
         Ok(SortedRun {
             root: writer.finish().await?,
+            first: Bytes::copy_from_slice(sorted.iter().next().map_or(&[], |one| one.key)),
             next_place: slices.last().map_or(0, end_place),
         })
     }
@@ -110,6 +114,7 @@ impl Builder {
             }
             runs.push(SortedRun {
                 root: writer.finish().await?,
+                first: run[0].first.clone(),
                 next_place: 0,
             });
         }
@@ -120,31 +125,49 @@ impl Builder {
     /// of them, the one in the later run counts.
     pub async fn merge(&self, runs: Vec<SortedRun>) -> Result<Built, HeadError> {
         let next_place = runs.iter().map(|run| run.next_place).max().unwrap_or_default();
-        let mut roots: Vec<Root> = runs.into_iter().filter_map(|run| run.root).collect();
-        while roots.len() > 1 {
-            let mut merged = Vec::new();
-            for adjacent in roots.chunks(limits::MERGE_FAN_IN) {
-                merged.extend(self.merged(adjacent).await?);
+        let mut groups = overlapping(runs);
+        for roots in &mut groups {
+            while roots.len() > limits::MERGE_FAN_IN {
+                let mut merged = Vec::new();
+                for adjacent in roots.chunks(limits::MERGE_FAN_IN) {
+                    merged.extend(self.concatenated(&[adjacent.to_vec()]).await?);
+                }
+                *roots = merged;
             }
-            roots = merged;
         }
+        let root = self.concatenated(&groups).await?;
         Ok(Built {
-            layer: roots.pop().map(|root| Layer { root, plain: true }),
+            layer: root.map(|root| Layer { root, plain: true }),
             next_place,
         })
     }
 
-    async fn merged(&self, runs: &[Root]) -> Result<Option<Root>, HeadError> {
-        if let [only] = runs {
+    /// One tree of these groups of runs; all keys of a group are below those of the next.
+    async fn concatenated(&self, groups: &[Vec<Root>]) -> Result<Option<Root>, HeadError> {
+        if let [group] = groups
+            && let [only] = &group[..]
+        {
             return Ok(Some(only.clone()));
         }
-        let cursor = |root| Run::<()>::Tree(Cursor::new(self.blocks.clone(), Some(root), None));
-        let mut merge = Merge::new(runs.iter().map(cursor).collect());
         let mut writer = TreeWriter::new(self.blocks.clone());
         let mut pace = YieldBudget::default();
+        for group in groups {
+            self.merge_into(&mut writer, group, &mut pace).await?;
+        }
+        writer.finish().await
+    }
+
+    async fn merge_into(
+        &self,
+        writer: &mut TreeWriter,
+        runs: &[Root],
+        pace: &mut YieldBudget,
+    ) -> Result<(), HeadError> {
+        let cursor = |root| Run::<()>::Tree(Cursor::new(self.blocks.clone(), Some(root), None));
+        let mut merge = Merge::new(runs.iter().map(cursor).collect());
         loop {
             match merge.next(|_, level, entry| writer.could_reuse(level, entry)).await? {
-                None => return writer.finish().await,
+                None => return Ok(()),
                 Some(Step::Subtree { level, entry, .. }) => {
                     writer.reuse(level, &entry).await?;
                 }
@@ -157,6 +180,27 @@ impl Builder {
             pace.step().await;
         }
     }
+}
+
+/// Groups the runs whose ranges of keys overlap. The groups are in the order of their keys, and the runs of each keep theirs.
+///
+/// A merge knows only the last key of a subtree, so it would read leaves of every run to find out that they do not overlap.
+fn overlapping(runs: Vec<SortedRun>) -> Vec<Vec<Root>> {
+    let numbered = runs.into_iter().enumerate();
+    let mut runs: Vec<(Bytes, usize, Root)> = numbered
+        .filter_map(|(number, run)| Some((run.first, number, run.root?)))
+        .collect();
+    runs.sort_by(|one, other| one.0.cmp(&other.0));
+    let (mut groups, mut last) = (Vec::<BTreeMap<usize, Root>>::new(), Bytes::new());
+    for (first, number, root) in runs {
+        let is_apart = first > last;
+        last = last.max(root.last.clone());
+        match groups.last_mut().filter(|_| !is_apart) {
+            Some(group) => group.extend([(number, root)]),
+            None => groups.push([(number, root)].into()),
+        }
+    }
+    groups.into_iter().map(|group| group.into_values().collect()).collect()
 }
 
 /// The place of a slice's first document. Each later one adds its offset in the slice, so places ascend in scan order.

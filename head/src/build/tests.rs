@@ -132,6 +132,22 @@ fn documents_in_the_order_of_their_ids_are_not_written_twice() {
 }
 
 #[test]
+fn runs_that_do_not_overlap_are_joined_without_reading_their_sealed_leaves() {
+    let large = |id: i32| doc! { "_id": id, "text": "x".repeat(300_000) };
+    let ascending: Vec<_> = (0..12).map(large).collect();
+    let descending: Vec<_> = ascending.iter().rev().cloned().collect();
+    for documents in [ascending, descending] {
+        block_on(async {
+            let blocks = memory();
+            let built = built(&blocks, &meta(doc! {}), slices(&documents, 3), 1).await;
+            assert_eq!(built.layer.map(|layer| layer.root), at_once(&documents, false, 3).await);
+            // The root of each run.
+            assert_eq!(blocks.traffic().reads, 4);
+        });
+    }
+}
+
+#[test]
 fn a_built_collection_is_read_through_the_head() {
     let documents: Vec<_> = (0..100).map(|n| document(n * 7 % 100, n as usize)).collect();
     block_on(async {
