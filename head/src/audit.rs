@@ -1,8 +1,10 @@
 //! Verifying that a collection's blocks exist and match the counts in its catalog, without reading all of them.
 
+use std::collections::VecDeque;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_model::limits;
 use headwater_store::blocks::Blocks;
@@ -43,7 +45,7 @@ impl AddAssign for Audited {
 /// Reads every interior node of a layer, checks that the blockstore has every leaf, and reads those of the sample.
 /// It is an error if the counts of parents and children differ.
 pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sample) -> Result<Audited, HeadError> {
-    let (mut audited, mut reads) = (Audited::default(), Vec::new());
+    let (mut audited, mut batch, mut begun) = (Audited::default(), Vec::new(), VecDeque::new());
     // The nodes still to visit; at most one node's children per level.
     let mut left = vec![(layer.root.level, layer.root.entry())];
     while let Some((level, entry)) = left.pop() {
@@ -63,23 +65,44 @@ pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sampl
         if (sample.offset + audited.leaves).is_multiple_of(sample.one_in.max(1)) {
             // At most one large leaf is in memory.
             let is_large = entry.bytes > limits::LEAF_MAX_BYTES as u64;
-            reads.push(read_leaf(blocks, entry));
+            batch.push(entry);
             audited.leaves_read += 1;
-            if is_large || reads.len() == limits::VALIDATE_LEAVES_AT_ONCE {
-                try_join_all(reads.drain(..)).await?;
+            if is_large || batch.len() == limits::VALIDATE_LEAVES_AT_ONCE {
+                let reading = blocks.read_ahead(batch.iter().map(|leaf| leaf.id).collect());
+                begun.push_back((std::mem::take(&mut batch), reading));
+                let kept = if is_large { 0 } else { limits::VALIDATE_BATCHES_AHEAD };
+                for (leaves, reading) in begun.drain(..begun.len().saturating_sub(kept)) {
+                    verify(blocks, &leaves, reading.await).await?;
+                }
             }
         }
         audited.leaves += 1;
     }
-    try_join_all(reads).await?;
+    verify(blocks, &batch, Vec::new()).await?;
+    for (leaves, reading) in begun {
+        verify(blocks, &leaves, reading.await).await?;
+    }
     agree(&layer.root.entry(), audited.records)?;
     Ok(audited)
 }
 
-async fn read_leaf(blocks: &Arc<dyn Blocks>, entry: Entry) -> Result<(), HeadError> {
+/// Verifies leaves. Those that were not read ahead are read now.
+async fn verify(blocks: &Arc<dyn Blocks>, leaves: &[Entry], mut ahead: Vec<Option<Bytes>>) -> Result<(), HeadError> {
+    ahead.resize(leaves.len(), None);
+    let leaves = leaves.iter().zip(ahead);
+    try_join_all(leaves.map(|(leaf, raw)| verify_leaf(blocks, leaf, raw)))
+        .await
+        .map(drop)
+}
+
+async fn verify_leaf(blocks: &Arc<dyn Blocks>, entry: &Entry, raw: Option<Bytes>) -> Result<(), HeadError> {
+    let raw = match raw {
+        Some(raw) => raw,
+        None => blocks.get(entry.id).await?,
+    };
     let fault = |fault| HeadError::Node { id: entry.id, fault };
-    match Node::decode(blocks.get(entry.id).await?, 0).map_err(fault)? {
-        Node::Leaf(leaf) => agree(&entry, leaf.len() as u64),
+    match Node::decode(raw, 0).map_err(fault)? {
+        Node::Leaf(leaf) => agree(entry, leaf.len() as u64),
         Node::Interior(_) => Ok(()),
     }
 }
@@ -97,7 +120,7 @@ fn agree(entry: &Entry, records: u64) -> Result<(), HeadError> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+    use headwater_block::node::NodeBuffer;
     use headwater_store::memory_blocks::MemoryBlocks;
 
     use super::*;
@@ -160,6 +183,43 @@ mod tests {
                 Err(HeadError::Store(StoreError::NotFound(_)))
             ));
         });
+    }
+
+    #[test]
+    fn a_leaf_that_counts_otherwise_is_found_in_whichever_batch_it_is() {
+        let leaves = 4 * limits::VALIDATE_LEAVES_AT_ONCE as u32 + 1;
+        for wrong in 0..leaves {
+            block_on(async {
+                let memory = Arc::new(MemoryBlocks::new());
+                let blocks: Arc<dyn Blocks> = memory.clone();
+                let mut writer = TreeWriter::new(blocks.clone());
+                for n in 0..leaves {
+                    let mut leaf = NodeBuffer::new(0);
+                    leaf.record(&n.to_be_bytes(), b"value");
+                    let entry = Entry {
+                        last: Bytes::copy_from_slice(&n.to_be_bytes()),
+                        id: memory.put(leaf.finish()).await.unwrap(),
+                        records: 1 + u64::from(n == wrong),
+                        bytes: 5,
+                        sealed: true,
+                    };
+                    writer.append(0, entry).await.unwrap();
+                }
+                let root = writer.finish().await.unwrap().unwrap();
+                let audited = layer(&blocks, &Layer { root, plain: true }, one_in(1, 0)).await;
+                assert!(
+                    matches!(
+                        audited,
+                        Err(HeadError::Count {
+                            expected: 2,
+                            found: 1,
+                            ..
+                        })
+                    ),
+                    "leaf {wrong}"
+                );
+            });
+        }
     }
 
     #[test]

@@ -123,10 +123,12 @@ pub const BUILD_RUN_SLICES: u32 = 4;
 pub const BUILD_RUNS_AT_ONCE: usize = 2;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
-/// Collections that it reads at once, so that thousands of small ones do not each wait for the store. Each holds a block.
+/// Collections that it reads at once, so that thousands of small ones do not each wait for the store.
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
+/// Batches of such leaves that it has begun besides the one that it waits for: two are decoded while one is read.
+pub const VALIDATE_BATCHES_AHEAD: usize = 2;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
 /// A scan requests its leaves in batches of this size, and holds up to three of them for each layer. At 30 ms for a request to a
