@@ -33,6 +33,12 @@ const AWAIT_DATA: Duration = Duration::from_millis(1000);
 /// both sides, and misses the processor's cache.
 const TAIL_BATCH_ENTRIES: i32 = 16_384;
 
+/// Whether a batch of the tail probably ended at a limit, so that the server has more. The server ends a batch when the next entry
+/// would exceed 16 MiB, so half of that counts as full.
+pub fn is_full(entries: i32, bytes: u64) -> bool {
+    entries >= TAIL_BATCH_ENTRIES || bytes >= 8 << 20
+}
+
 impl Member {
     async fn one_entry(
         &self,

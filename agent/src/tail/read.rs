@@ -16,7 +16,7 @@ use super::resume_point::{self, ResumeCheck, ResumePoint};
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::member::numbers;
-use crate::source::oplog::ReadConcern;
+use crate::source::oplog::{self, ReadConcern};
 use crate::source::{Member, SourceError};
 
 /// How long a server may send nothing before the primary is asked. The primary writes a no-op every 10 s, so there
@@ -140,8 +140,9 @@ impl Reader<'_> {
             let Some(batch) = batch? else {
                 return Ok(Pause::Behind(format!("{} closed the cursor", node.address())));
             };
-            let mut taken = false;
+            let (mut taken, mut entries) = (false, 0);
             for entry in batch.documents()? {
+                entries += 1;
                 let entry = entry?;
                 let at = position(entry)?;
                 if !joined {
@@ -174,8 +175,9 @@ impl Reader<'_> {
                     self.send(Some(run)).await;
                 }
                 self.last = at;
-                let run = self.cutter.add(at, entry.as_bytes());
-                self.send(run).await;
+                if let Some(run) = self.cutter.add(at, entry.as_bytes()) {
+                    self.send(Some(run)).await;
+                }
             }
             if taken {
                 heard = Instant::now();
@@ -193,10 +195,8 @@ impl Reader<'_> {
                 }
                 compared = Instant::now();
             }
-            if self.cutter.due().is_some_and(|due| due <= Instant::now()) {
-                let rest = self.cutter.flush();
-                self.send(rest).await;
-            }
+            let rest = self.cutter.close_if_due(oplog::is_full(entries, batch.bytes()));
+            self.send(rest).await;
         }
     }
 
@@ -248,6 +248,8 @@ struct RunSplitter {
     since: Option<Instant>,
     /// How long the oldest entry may wait.
     age: Duration,
+    /// Whether the last batch was full.
+    has_backlog: bool,
 }
 
 impl RunSplitter {
@@ -259,6 +261,7 @@ impl RunSplitter {
             last: Optime::ZERO,
             since: None,
             age,
+            has_backlog: false,
         }
     }
 
@@ -291,6 +294,13 @@ impl RunSplitter {
         self.run(slice)
     }
 
+    /// Called after each batch. The end of a backlog is due at once, since its entries have waited at the server already.
+    fn close_if_due(&mut self, batch_is_full: bool) -> Option<Run> {
+        let ends_backlog = std::mem::replace(&mut self.has_backlog, batch_is_full) && !batch_is_full;
+        let is_due = ends_backlog || self.due().is_some_and(|due| due <= Instant::now());
+        is_due.then(|| self.flush()).flatten()
+    }
+
     fn flush(&mut self) -> Option<Run> {
         let slice = self.slicer.close();
         self.run(slice)
@@ -311,6 +321,19 @@ mod tests {
     fn the_position_of_an_entry_is_found_wherever_it_stands() {
         assert_eq!(position(&entry(4, 10)).unwrap(), Optime::new(Ts::new(4, 1), 7));
         assert!(position(&rawdoc! { "op": "n" }).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_a_backlog_does_not_wait_for_its_age() {
+        let mut cutter = RunSplitter::new(slice_age(None));
+        let closed = (1..).zip([false, true, true, false, false]).map(|(n, is_full)| {
+            let entry = entry(n, 10);
+            assert!(cutter.add(position(&entry).unwrap(), entry.as_bytes()).is_none());
+            cutter.close_if_due(is_full).map_or(0, |run| run.slice.count)
+        });
+        assert_eq!(closed.collect::<Vec<_>>(), [0, 0, 0, 4, 0]);
+        tokio::time::advance(slice_age(None)).await;
+        assert!(cutter.close_if_due(false).is_some());
     }
 
     #[tokio::test(start_paused = true)]
