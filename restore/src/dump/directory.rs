@@ -5,14 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use futures::future::try_join_all;
 use headwater_model::Namespace;
 use tokio::fs::{self, File, OpenOptions};
 use tokio::io::{AsyncWriteExt, BufWriter};
 
 use super::file_name::file_name;
 
-/// Files open at once. Archives interleave only a few collections.
+/// Files that are written at once. Archives interleave only a few collections.
 const OPEN_MAX: usize = 16;
+/// Written files that are synced at once, so that the file system commits its journal once for all. They stay open until then,
+/// since a file that is opened again may not report an earlier error.
+const SYNCED_AT_ONCE: usize = 32;
 /// Size of the write buffer of an open file.
 const BUFFER: usize = 256 << 10;
 
@@ -97,6 +101,8 @@ pub struct DirectoryWriter {
     root: PathBuf,
     partial: PathBuf,
     open: BTreeMap<PathBuf, BufWriter<File>>,
+    /// The files that were written, and are not durable yet.
+    unsynced: Vec<(PathBuf, File)>,
     /// The files that were created.
     begun: BTreeSet<PathBuf>,
 }
@@ -116,6 +122,7 @@ impl DirectoryWriter {
                 root: root.to_owned(),
                 partial,
                 open: BTreeMap::new(),
+                unsynced: Vec::new(),
                 begun: BTreeSet::new(),
             }),
             Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Err(DirectoryFault::Exists(partial)),
@@ -159,6 +166,7 @@ impl DirectoryWriter {
         while let Some(path) = self.open.keys().next().cloned() {
             self.close_file(path).await?;
         }
+        self.sync_files().await?;
         let mut entries = fs::read_dir(&self.partial).await.map_err(io(&self.partial))?;
         while let Some(entry) = entries.next_entry().await.map_err(io(&self.partial))? {
             if entry.path().is_dir() {
@@ -214,7 +222,16 @@ impl DirectoryWriter {
             return Ok(());
         };
         file.flush().await.map_err(io(&path))?;
-        file.into_inner().sync_all().await.map_err(io(&path))
+        self.unsynced.push((path, file.into_inner()));
+        if self.unsynced.len() >= SYNCED_AT_ONCE {
+            self.sync_files().await?;
+        }
+        Ok(())
+    }
+
+    async fn sync_files(&mut self) -> Result<(), DirectoryFault> {
+        let sync = |(path, file): (PathBuf, File)| async move { file.sync_all().await.map_err(io(&path)) };
+        try_join_all(self.unsynced.drain(..).map(sync)).await.map(drop)
     }
 }
 
