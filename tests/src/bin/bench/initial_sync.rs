@@ -15,8 +15,11 @@ use tokio::sync::mpsc;
 use crate::plain_dump;
 use crate::report::{gb, memory, now, row, ts, until_status};
 
-/// What a plain dump takes.
-struct Baseline {
+/// Dump and sync alternate so often, because the speed of a virtual machine changes by a fifth from one minute to the next.
+const ROUNDS: usize = 3;
+
+/// What a plain dump or an initial sync takes.
+struct Cost {
     seconds: f64,
     processor_seconds: f64,
     bytes: u64,
@@ -33,10 +36,27 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
         .run_command(doc! { "fsync": 1 })
         .await?;
     let content = content_of_source(source).await?;
-    let dump = baseline(env, source).await?;
-    let mut headwater = env.headwater()?;
-    let first = sync(&mut headwater, source, &dump).await?;
-    memory(&mut headwater, "peak of the sync")?;
+    let mut ratios = Vec::new();
+    let (headwater, first, dump) = loop {
+        row("**round**", (ratios.len() + 1).to_string());
+        let dump = baseline(env, source).await?;
+        let mut headwater = env.headwater()?;
+        let (first, cost) = sync(&mut headwater, source, &dump).await?;
+        memory(&mut headwater, "peak of the sync")?;
+        ratios.push((
+            cost.seconds / dump.seconds,
+            cost.processor_seconds / dump.processor_seconds,
+        ));
+        if ratios.len() == ROUNDS {
+            break (headwater, first, dump);
+        }
+        let folder = headwater.folder().to_owned();
+        drop(headwater);
+        std::fs::remove_dir_all(folder)?;
+    };
+    let (times, processor_times) = ratios.into_iter().unzip();
+    median("**time** until the first restorable point", times);
+    median("**processor time** of daemon and agent", processor_times);
     mongodump(env, source, &dump).await?;
     ensure!(
         content_of_restore(&headwater, first, &dump).await? == content,
@@ -62,7 +82,7 @@ pub async fn measure_limited(env: &TestEnvironment, source: &ReplicaSet) -> Resu
     measured.and(server.resume())
 }
 
-async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Baseline> {
+async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
     let database = source.client().database(corpus::DATABASE);
     let began = now();
     plain_dump::scan(&database, None).await?;
@@ -80,7 +100,7 @@ async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Baseline
             gb(bytes)
         ),
     );
-    Ok(Baseline {
+    Ok(Cost {
         seconds,
         processor_seconds,
         bytes,
@@ -88,7 +108,7 @@ async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Baseline
 }
 
 /// The peer, if this machine has `zstd`.
-async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Baseline) -> Result<()> {
+async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Cost) -> Result<()> {
     let what = "mongodump of four collections at once, through `zstd -1 -T2`";
     let script =
         r#"set -o pipefail; "$3" --quiet --uri "$0" --db "$1" -j 4 --archive | zstd -1 -T2 >"$2" && sync "$2""#;
@@ -111,8 +131,8 @@ async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Baseline) 
     Ok(())
 }
 
-/// Returns the first restorable instant.
-async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -> Result<Ts> {
+/// Returns the first restorable instant, and what it took to reach it.
+async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Cost) -> Result<(Ts, Cost)> {
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     // Agents run before a deployment is added, and wait for orders.
@@ -134,6 +154,7 @@ async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -
         first = sync => first?,
         never = usage::watch_peak(&store, &mut peak) => match never {},
     };
+    let seconds = began.elapsed().as_secs_f64();
     elapsed("initial sync, until the first restorable point");
     let daemon = usage::processor_seconds(headwater.daemon()?.id())?;
     let agent = usage::processor_seconds(headwater.agent()?.id())?;
@@ -145,9 +166,23 @@ async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Baseline) -
         format!("{:.1} s", usage::server_seconds(source)? - served),
     );
     let stored = usage::stored_bytes(&store);
-    against("greatest size of the store", gb(peak.max(stored)), "GB", gb(dump.bytes));
+    let cost = Cost {
+        seconds,
+        processor_seconds: daemon + agent,
+        bytes: peak.max(stored),
+    };
+    against("greatest size of the store", gb(cost.bytes), "GB", gb(dump.bytes));
     against("size of the store afterwards", gb(stored), "GB", gb(dump.bytes));
-    Ok(first)
+    Ok((first, cost))
+}
+
+fn median(what: &str, mut ratios: Vec<f64>) {
+    ratios.sort_by(f64::total_cmp);
+    let [least, median, most] = [0, ratios.len() / 2, ratios.len() - 1].map(|at| ratios[at]);
+    row(
+        what,
+        format!("median {median:.2} × the plain dump, from {least:.2} to {most:.2}"),
+    );
 }
 
 fn phase_past(set: &Value, phase: &str) -> Option<()> {
@@ -186,7 +221,7 @@ async fn content_of_source(source: &ReplicaSet) -> Result<u128> {
     Ok(tokio::try_join!(plain_dump::scan(&database, Some(sender)), summing)?.1)
 }
 
-async fn content_of_restore(headwater: &Headwater, at: Ts, dump: &Baseline) -> Result<u128> {
+async fn content_of_restore(headwater: &Headwater, at: Ts, dump: &Cost) -> Result<u128> {
     let folder = tempfile::tempdir_in(headwater.folder())?;
     let (to, at, began) = (folder.path().join("dump"), at.to_string(), now());
     let done = headwater
