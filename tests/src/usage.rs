@@ -1,4 +1,4 @@
-//! The processor time and the space that a measured step takes.
+//! The processor time, memory and space that a measured step takes.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -20,6 +20,13 @@ pub fn processor_seconds(process: impl std::fmt::Display) -> Result<f64> {
 /// The same for the server of a replica set with one member.
 pub fn server_seconds(set: &ReplicaSet) -> Result<f64> {
     processor_seconds(set.member(0).process().context("the server does not run")?.id())
+}
+
+/// A figure of a process's memory, in KiB: `VmRSS` is the present one, `VmHWM` the peak.
+pub fn memory_kib(process: u32, figure: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+    let value = |line: &str| line.strip_prefix(figure)?.split_whitespace().nth(1)?.parse().ok();
+    status.lines().find_map(value).with_context(|| format!("no {figure}"))
 }
 
 /// The bytes of all files below a folder. Files that disappear meanwhile count as empty.

@@ -6,7 +6,7 @@ use bson::{Bson, DateTime, Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_tests::definitions::in_other_text;
 use headwater_tests::verification::{comes_back, compare, restore_into, until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, usage};
 use mongodb::{Client, Collection, Database};
 use tokio::time::Instant;
 
@@ -31,16 +31,6 @@ async fn backed_up(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwat
 
 async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
     env.replica_set(ReplicaSetSpec::single(VERSION).not_replayable()).await
-}
-
-/// The maximum memory that a process has used, in MiB.
-fn peak_mib(process: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find(|line| line.starts_with("VmHWM"));
-    let kib = line
-        .and_then(|line| line.split_whitespace().nth(1))
-        .context("no VmHWM")?;
-    Ok(kib.parse::<u64>()? / 1024)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,7 +73,7 @@ async fn thousands_of_collections_come_back() -> Result<()> {
     eprintln!(
         "{} collections: daemon and agent had at most {} MiB",
         many(),
-        peak_mib(daemon)?
+        usage::memory_kib(daemon, "VmHWM")? / 1024
     );
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use futures::{StreamExt, TryStreamExt, stream};
-use headwater_tests::usage::processor_seconds;
+use headwater_tests::usage::{memory_kib, processor_seconds};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use tokio::time::{Instant, sleep};
 
@@ -88,9 +88,7 @@ async fn usage(process: u32, seconds: u32) -> Result<String> {
     let before = processor_seconds(process)?;
     sleep(Duration::from_secs(seconds.into())).await;
     let percent = 100.0 * (processor_seconds(process)? - before) / f64::from(seconds);
-    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let resident = status.split_whitespace().skip_while(|field| *field != "VmRSS:").nth(1);
-    let kib: u64 = resident.context("no VmRSS")?.parse()?;
+    let kib = memory_kib(process, "VmRSS")?;
     let files = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();
     Ok(format!("{} MiB | {percent:.1} % | {files}", kib / 1024))
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 use headwater_model::Ts;
-use headwater_tests::{Headwater, until};
+use headwater_tests::{Headwater, until, usage};
 use serde_json::Value;
 
 /// The present time.
@@ -26,12 +26,8 @@ pub fn gb(bytes: u64) -> f64 {
 /// Prints the peak memory of daemon and agent.
 pub fn memory(headwater: &mut Headwater, of: &str) -> Result<()> {
     for (role, id) in [("daemon", headwater.daemon()?.id()), ("agent", headwater.agent()?.id())] {
-        let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        row(
-            &format!("memory of the {role}, {of}"),
-            peak.unwrap_or("unknown").trim().to_owned(),
-        );
+        let peak = usage::memory_kib(id, "VmHWM")?;
+        row(&format!("memory of the {role}, {of}"), format!("{peak} kB"));
     }
     Ok(())
 }
