@@ -29,6 +29,12 @@ pub fn memory_kib(process: u32, figure: &str) -> Result<u64> {
     status.lines().find_map(value).with_context(|| format!("no {figure}"))
 }
 
+/// The median of measured values, which are sorted afterwards; 0 if there are none.
+pub fn median(values: &mut [f64]) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or_default()
+}
+
 /// The bytes of all files below a folder. Files that disappear meanwhile count as empty.
 pub fn stored_bytes(folder: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| match entry.metadata() {

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::corpus::{self, CorpusSpec};
+use headwater_tests::usage::median;
 use headwater_tests::verification::{restore_into, until_complete};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
 
@@ -44,7 +45,7 @@ async fn main() -> Result<()> {
             all.push(one);
         }
     }
-    let [a, b, c, d] = all.map(median);
+    let [a, b, c, d] = all.map(|mut times| median(&mut times));
     println!("| median | {a:.1} s | {b:.1} s | {c:.1} s | {d:.1} s |");
     println!(
         "cost: initial sync {:+.1} %, restore {:+.1} %",
@@ -52,11 +53,6 @@ async fn main() -> Result<()> {
         percent(c, d)
     );
     Ok(())
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
 fn percent(plain: f64, encrypted: f64) -> f64 {

@@ -9,7 +9,7 @@ use bson::{Document, doc};
 use headwater_model::Ts;
 use headwater_tests::corpus::{self, CorpusSpec};
 use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, usage};
 use mongodb::{Collection, Database};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -126,8 +126,7 @@ impl Bench {
         let ended = writing.try_join_next();
         ensure!(ended.is_none(), "the writes have failed: {ended:?}");
         for (what, mut times) in [("after a restart of the daemon", cold), ("another _id there", warm)] {
-            times.sort_by(f64::total_cmp);
-            let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
+            let (median, most) = (usage::median(&mut times), times[times.len() - 1]);
             println!("| lookup by _id at a random instant, {what} | p50 {median:.0} ms, at most {most:.0} ms |");
         }
         Ok(())

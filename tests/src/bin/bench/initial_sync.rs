@@ -177,8 +177,8 @@ async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Cost) -> Re
 }
 
 fn median(what: &str, mut ratios: Vec<f64>) {
-    ratios.sort_by(f64::total_cmp);
-    let [least, median, most] = [0, ratios.len() / 2, ratios.len() - 1].map(|at| ratios[at]);
+    let median = usage::median(&mut ratios);
+    let (least, most) = (ratios[0], ratios[ratios.len() - 1]);
     row(
         what,
         format!("median {median:.2} × the plain dump, from {least:.2} to {most:.2}"),
