@@ -138,9 +138,7 @@ async fn until_begun(receiver: &Receiver) -> CollectionUuid {
         receiver.kept().begun.is_some()
     })
     .await;
-    let kept = receiver.kept();
-    let metas = &kept.begun.as_ref().unwrap().1;
-    metas.iter().find(|meta| meta.name == "large").unwrap().uuid
+    receiver.kept().collection("large").uuid
 }
 
 /// Options of a collection that cannot be split, so that it is read in natural order.

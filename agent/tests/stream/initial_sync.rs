@@ -96,15 +96,7 @@ async fn views_are_as_the_server_has_them(receiver: &Receiver, client: &Client) 
     let mut truth: Vec<RawDocumentBuf> = views.find(doc! {}).await.unwrap().try_collect().await.unwrap();
     truth.sort_by_key(|view| view.as_bytes().to_vec());
     let kept = receiver.kept();
-    let uuid = kept
-        .begun
-        .as_ref()
-        .unwrap()
-        .1
-        .iter()
-        .find(|meta| meta.name == "system.views")
-        .unwrap()
-        .uuid;
+    let uuid = kept.collection("system.views").uuid;
     let mut rebuilt: Vec<Vec<u8>> = kept.parts[&(uuid, 0)].documents.clone();
     rebuilt.sort();
     assert_eq!(
@@ -131,12 +123,8 @@ async fn an_initial_sync_under_writes_brings_every_document_and_a_gap_free_chain
     {
         let kept = receiver.kept();
         let metas = &kept.begun.as_ref().unwrap().1;
-        let large = metas.iter().find(|meta| meta.name == "large").unwrap();
-        assert!(
-            kept.parts.keys().filter(|(uuid, _)| *uuid == large.uuid).count() > 1,
-            "it was split into parts"
-        );
-        let plain = metas.iter().find(|meta| meta.name == "plain").unwrap();
+        assert!(kept.parts_of("large") > 1, "it was split into parts");
+        let plain = kept.collection("plain");
         assert_eq!(plain.indexes.len(), 2);
         assert!(
             metas
@@ -254,15 +242,7 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
     let before = check::newest(&client).await;
     {
         let mut kept = receiver.kept();
-        let collection = kept
-            .begun
-            .as_ref()
-            .unwrap()
-            .1
-            .iter()
-            .find(|meta| meta.name == "c")
-            .unwrap()
-            .uuid;
+        let collection = kept.collection("c").uuid;
         let hex = |id: RawDocumentBuf| {
             id.as_bytes()
                 .iter()
@@ -361,15 +341,6 @@ async fn only_collections_far_from_the_order_of_their_ids_are_sampled_and_read_t
     assert_eq!(stages.get_i64("$sample").unwrap(), 4);
     let kept = receiver.kept();
     for (name, _, by_index) in orders {
-        let meta = kept
-            .begun
-            .as_ref()
-            .unwrap()
-            .1
-            .iter()
-            .find(|meta| meta.name == name)
-            .unwrap();
-        let parts = kept.parts.keys().filter(|(uuid, _)| *uuid == meta.uuid).count();
-        assert_eq!(parts > 1, by_index, "{name}");
+        assert_eq!(kept.parts_of(name) > 1, by_index, "{name}");
     }
 }

@@ -86,8 +86,7 @@ async fn a_scan_continues_after_the_pause_that_an_overloaded_server_asks_for() {
     check::every_document_is_there(&receiver, &client).await;
     {
         let kept = receiver.kept();
-        let metas = &kept.begun.as_ref().unwrap().1;
-        let uuid = metas.iter().find(|meta| meta.name == "large").unwrap().uuid;
+        let uuid = kept.collection("large").uuid;
         assert_eq!(kept.parts[&(uuid, 0)].documents.len(), 700, "it did not start again");
         assert_eq!(kept.faults.len(), 0, "{:?}", kept.faults);
     }

@@ -53,6 +53,20 @@ pub struct Kept {
     pub complaints: Vec<String>,
 }
 
+impl Kept {
+    /// The collection with this name, as the initial sync has listed it.
+    pub fn collection(&self, name: &str) -> &CollectionMeta {
+        let (_, metas) = self.begun.as_ref().unwrap();
+        metas.iter().find(|meta| meta.name == name).unwrap()
+    }
+
+    /// How many parts of it have arrived.
+    pub fn parts_of(&self, name: &str) -> usize {
+        let wanted = self.collection(name).uuid;
+        self.parts.keys().filter(|(uuid, _)| *uuid == wanted).count()
+    }
+}
+
 type Answer = Result<Vec<u8>, Refusal>;
 
 /// A running service.
