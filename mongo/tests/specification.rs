@@ -17,10 +17,9 @@ const REFUSED: [&str; 2] = ["GSSAPI", "MONGODB-OIDC"];
 fn files() -> Vec<PathBuf> {
     let specs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/driver-specs");
     let folders = ["connection-string", "uri-options"].map(|name| specs.join(name));
-    let files = folders
-        .iter()
-        .filter_map(|folder| std::fs::read_dir(folder).ok())
-        .flatten();
+    let files = folders.iter().flat_map(|folder| {
+        std::fs::read_dir(folder).unwrap_or_else(|error| panic!("cannot list {}: {error}", folder.display()))
+    });
     files.map(|file| file.unwrap().path()).collect()
 }
 
@@ -52,7 +51,5 @@ async fn every_string_is_judged_as_the_specification_says() {
         }
     }
     assert!(wrong.is_empty(), "{} of {judged}:\n{}", wrong.len(), wrong.join("\n"));
-    if judged == 0 {
-        eprintln!("SKIPPED: ../shared/driver-specs is not there, so no string of the specification was looked at");
-    }
+    assert!(judged > 0, "the specification has no case");
 }

@@ -107,6 +107,7 @@ async fn ping() -> mongodb::error::Result<bson::Document> {
 }
 
 #[tokio::test]
+#[ignore = "needs the privileges of root"]
 async fn hosts_are_found_by_their_dns_records() {
     if std::env::var_os(INSIDE).is_some() {
         return ask_the_server().await;
@@ -114,13 +115,6 @@ async fn hosts_are_found_by_their_dns_records() {
     let folder = TempDir::new().unwrap();
     let resolv = folder.path().join("resolv.conf");
     std::fs::write(&resolv, "nameserver 127.0.0.1\n").unwrap();
-    let may = Command::new("unshare")
-        .args(["--net", "--mount", "ip", "link"])
-        .output();
-    if !may.is_ok_and(|output| output.status.success()) {
-        eprintln!("NOT RUN: this machine does not let us have a network of our own");
-        return;
-    }
     let inside = Command::new("unshare")
         .args(["--net", "--mount", "sh", "-c", PREPARE, "sh"])
         .args([

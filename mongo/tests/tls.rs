@@ -97,6 +97,9 @@ async fn ask(uri: &str) -> Result<(), String> {
 
 #[tokio::test]
 async fn the_messages_of_tls_faults_lead_to_a_connection() {
+    if let Ok(uri) = std::env::var(CHILD) {
+        return ask(&uri).await.unwrap();
+    }
     let folder = TempDir::new().unwrap();
     let files = folder.path();
     let file = |name: &str| files.join(name).display().to_string().replace('/', "%2F");
@@ -155,7 +158,7 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
 
     // A process reads the machine's list once, so another list needs another process.
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "a_child_trusts_what_the_machine_trusts", "--ignored"])
+        .args(["--exact", "the_messages_of_tls_faults_lead_to_a_connection"])
         .env("SSL_CERT_FILE", files.join("server.crt"))
         .env(CHILD, format!("{uri}&{}=hu%25sh", own("new.pem")))
         .output()
@@ -163,10 +166,4 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
         .unwrap();
     let output = String::from_utf8_lossy(&child.stdout);
     assert!(child.status.success() && output.contains("1 passed"), "{output}");
-}
-
-#[tokio::test]
-#[ignore = "run by the test above, with a list of authorities of its own"]
-async fn a_child_trusts_what_the_machine_trusts() {
-    ask(&std::env::var(CHILD).unwrap()).await.unwrap();
 }

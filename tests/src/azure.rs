@@ -22,11 +22,9 @@ pub struct Azure {
 }
 
 impl Azure {
-    /// Starts the emulator; `None` if it is not installed, which `cargo xtask azure` does.
-    pub async fn start() -> Result<Option<Azure>> {
-        let Some(installed) = azure_double::installed()? else {
-            return Ok(None);
-        };
+    /// Starts the emulator, and installs it first if necessary.
+    pub async fn start() -> Result<Azure> {
+        let installed = tokio::task::block_in_place(azure_double::install)?;
         let port = free_port()?;
         let mut command = installed.command(port);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -40,7 +38,7 @@ impl Azure {
             Ok(made.success().then_some(()))
         })
         .await?;
-        Ok(Some(double))
+        Ok(double)
     }
 
     /// The port that it listens on.

@@ -1,7 +1,6 @@
 //! Runs a real browser, to get a page as it is after its script has run.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
@@ -9,17 +8,8 @@ const PROGRAM: &str = "chromium";
 /// How long the page's script may run, in milliseconds of the browser's own clock.
 const SCRIPT_RUNS_MS: u32 = 3_000;
 
-/// The page at `url` as HTML; `None` if Chromium is not installed.
-pub async fn page(url: &str, profile: &Path) -> Result<Option<String>> {
-    let is_there = Command::new(PROGRAM)
-        .arg("--version")
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    if is_there.is_err() {
-        eprintln!("NOT LOOKED AT: the web page, since {PROGRAM} is not installed");
-        return Ok(None);
-    }
+/// The page at `url` as HTML.
+pub async fn page(url: &str, profile: &Path) -> Result<String> {
     let output = tokio::process::Command::new(PROGRAM)
         .args([
             "--headless=new",
@@ -42,11 +32,11 @@ pub async fn page(url: &str, profile: &Path) -> Result<Option<String>> {
         .kill_on_drop(true)
         .output()
         .await
-        .context("the browser cannot be started")?;
+        .context("cannot start chromium: install it")?;
     ensure!(
         output.status.success(),
         "the browser failed: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned()))
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

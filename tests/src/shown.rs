@@ -51,10 +51,9 @@ pub async fn everywhere(headwater: &Headwater, name: &str, state: BackupState) -
     );
 
     let url = format!("{}/#key={}", headwater.service(), headwater.admin_key()?);
-    if let Some(page) = browser::page(&url, &headwater.folder().join("browser")).await? {
-        let badge = format!(">{state}");
-        ensure!(page.contains(&badge), "the page does not show {badge}: {page}");
-    }
+    let page = browser::page(&url, &headwater.folder().join("browser")).await?;
+    let badge = format!(">{state}");
+    ensure!(page.contains(&badge), "the page does not show {badge}: {page}");
     let reason = known["troubles"][0]["reason"].as_str().unwrap_or_default();
     Ok(reason.to_owned())
 }

@@ -179,19 +179,19 @@ async fn a_member_that_was_no_member_for_a_moment_is_taken_up_again() -> Result<
     comes_back(&env, &headwater, &source).await.map(drop)
 }
 
-/// A small file system; `None` if this machine does not permit mounting one.
+/// A small file system.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(folder: PathBuf, mebibytes: u32) -> Option<SmallDisk> {
+    fn mount(folder: PathBuf, mebibytes: u32) -> Result<SmallDisk> {
         let size = format!("size={mebibytes}m");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(&folder)
-            .output();
-        mounted
-            .is_ok_and(|output| output.status.success())
-            .then_some(SmallDisk(folder))
+            .output()?;
+        let said = String::from_utf8_lossy(&mounted.stderr);
+        ensure!(mounted.status.success(), "cannot mount a small disk: {said}");
+        Ok(SmallDisk(folder))
     }
 
     /// Fills the file system.
@@ -215,12 +215,10 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the privileges of root"]
 async fn a_full_store_is_reported_loses_nothing_and_is_used_again_when_there_is_space() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let Some(disk) = SmallDisk::mount(env.new_folder("disk")?, 128) else {
-        eprintln!("NOT RUN: this machine does not let us mount a small disk");
-        return Ok(());
-    };
+    let disk = SmallDisk::mount(env.new_folder("disk")?, 128)?;
     let source = env
         .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
         .await?;

@@ -1,4 +1,4 @@
-//! Checks that the genuine mongorestore can read exports, if it is installed (`cargo xtask test --matrix`).
+//! Checks that the genuine mongorestore can read exports.
 
 use std::path::Path;
 use std::process::Output;
@@ -33,10 +33,7 @@ async fn exported(headwater: &Headwater, at: &str, to: [&str; 2], more: &[&str])
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_genuine_mongorestore_reads_archive_and_directory() -> Result<()> {
-    let Some(tool) = tools::installed()? else {
-        eprintln!("NOT RUN: the genuine mongorestore is not installed; `cargo xtask test --matrix` does that");
-        return Ok(());
-    };
+    let tool = tokio::task::block_in_place(tools::install)?;
     let env = TestEnvironment::new().await?;
     let source = env
         .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
@@ -75,10 +72,7 @@ async fn the_genuine_mongorestore_reads_archive_and_directory() -> Result<()> {
 /// unusual as a dump can express.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_genuine_mongorestore_takes_users_and_odd_definitions() -> Result<()> {
-    let Some(tool) = tools::installed()? else {
-        eprintln!("NOT RUN: the genuine mongorestore is not installed; `cargo xtask test --matrix` does that");
-        return Ok(());
-    };
+    let tool = tokio::task::block_in_place(tools::install)?;
     let env = TestEnvironment::new().await?;
     let source = env
         .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())

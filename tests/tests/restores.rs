@@ -116,9 +116,6 @@ async fn snapshots_are_taken_at_the_interval_of_the_settings() -> Result<()> {
         shown.pointer("/snapshot_interval_seconds").and_then(Value::as_u64) == Some(60),
         "{shown}"
     );
-    if std::env::var_os("HEADWATER_LONG").is_none() {
-        return Ok(());
-    }
     source.mark("later").await?;
     let by_schedule = |snapshots: &Value| {
         let found = snapshots

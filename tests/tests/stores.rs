@@ -73,13 +73,10 @@ async fn google_conforms_on_a_double_that_knows_its_condition() -> Result<()> {
     Ok(())
 }
 
-/// Runs only if the emulator is installed (`cargo xtask azure`), which needs Node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs Azurite"]
 async fn azure_conforms_also_when_the_service_has_mishaps() -> Result<()> {
-    let Some(service) = Azure::start().await? else {
-        eprintln!("NOT RUN: the double of Azure is not installed; `cargo xtask azure` does that");
-        return Ok(());
-    };
+    let service = Azure::start().await?;
     let folder = tempfile::tempdir()?;
     let key = folder.path().join("key");
     std::fs::write(&key, format!("{}\n", xtask::azure_double::KEY))?;

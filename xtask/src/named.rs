@@ -44,13 +44,20 @@ pub fn run(name: &str) -> Result<()> {
         "no test has {name:?} in its name; `cargo nextest list --workspace` shows all of them"
     );
     eprintln!("HEADWATER_KEEP=1 keeps data and logs of tests that start servers, and prints the folder.");
-    eprintln!("HEADWATER_LONG=1 runs the long tests too; without it they pass without doing anything.");
     let selection = targets.selection();
     let selection: Vec<&str> = selection.iter().map(String::as_str).collect();
     // Integration tests start the program, which cargo does not build for tests of another crate.
     cargo(&[&["build", "--workspace", "--bin", "headwater"], &selection[..]].concat()).run()?;
     match has("nextest") {
-        true => cargo(&[&["nextest", "run", "--workspace"], &selection[..], &[name]].concat()).run(),
+        true => cargo(
+            &[
+                &["nextest", "run", "--workspace", "--run-ignored=all"],
+                &selection[..],
+                &[name],
+            ]
+            .concat(),
+        )
+        .run(),
         false => cargo(&[&["test", "--workspace"], &selection[..], &["--", name]].concat()).run(),
     }
 }

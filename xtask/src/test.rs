@@ -44,6 +44,8 @@ pub fn run(matrix: bool) -> Result<()> {
             profile,
             "--test-threads",
             &threads,
+            "--run-ignored",
+            if matrix { "all" } else { "default" },
         ])
     } else {
         cargo(&["test", "--workspace", "--lib", "--bins", "--tests"])

@@ -118,7 +118,7 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     step("services", people::services(&live)).await?;
     step("help", people::help(&live)).await?;
     step("explanations", people::explanations(&live)).await?;
-    step("shells", shells::names_are_completed(&live)).await?;
+    step("shells", shells::bash_completes(&live)).await?;
     step("until_complete", live.until_complete()).await?;
     let kept = step("snapshots", backups::snapshots(&live)).await?;
     step("at_every_form", restoring::at_every_form_of_an_instant(&live, &kept)).await?;

@@ -7,7 +7,7 @@ use headwater_tests::{Cluster, Headwater, TestEnvironment, until};
 use mongodb::Client;
 use serde_json::{Value, json};
 
-use crate::steps::{as_user, create_series, is_long_run, measure, require_login, restore, run, shown, single};
+use crate::steps::{as_user, create_series, measure, require_login, restore, run, shown, single};
 
 const NAMES: [&str; 5] = [
     "other.plain",
@@ -95,9 +95,6 @@ async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Clien
 
 /// The cluster has two shards: `sh0`, and either `sh1` or its config servers, which become a shard during the backup.
 async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<()> {
-    if !is_long_run() {
-        return Ok(());
-    }
     let (shards, second) = if has_config_shard { (1, "config") } else { (2, "sh1") };
     let env = TestEnvironment::new().await?;
     let mut cluster = Cluster::apart(&env, version, shards).await?;
@@ -198,24 +195,24 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_7_0_comes_back() -> Result<()> {
     a_cluster_comes_back("7.0.34", false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_8_0_comes_back_with_its_config_shard() -> Result<()> {
     a_cluster_comes_back("8.0.23", true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_8_3_comes_back_with_its_config_shard() -> Result<()> {
     a_cluster_comes_back("8.3.7", true).await
 }
 
 async fn a_collection_is_rewound(version: &str) -> Result<()> {
-    if !is_long_run() {
-        return Ok(());
-    }
     let env = TestEnvironment::new().await?;
     let mut cluster = Cluster::apart(&env, version, 2).await?;
     require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
@@ -290,11 +287,13 @@ async fn a_collection_is_rewound(version: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_collection_is_rewound_through_a_mongos_of_7_0() -> Result<()> {
     a_collection_is_rewound("7.0.34").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_collection_is_rewound_through_a_mongos_of_8_3() -> Result<()> {
     a_collection_is_rewound("8.3.7").await
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::double::{Double, batch, refusal, results, text};
 use crate::steps::{
-    create_series, equals_source, is_long_run, measure, protected, restore, run, shown, single, stored, try_restore,
+    create_series, equals_source, measure, protected, restore, run, shown, single, stored, try_restore,
     until_status_has,
 };
 
@@ -200,10 +200,8 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
             .then_some(())
     };
     headwater.until("the entry to be named", &["status"], is_named).await?;
-    if is_long_run() {
-        // The alert comes after a minute, although the head is retried in between.
-        until_status_has(&headwater, "somethingNew").await?;
-    }
+    // The alert comes after a minute, although the head is retried in between.
+    until_status_has(&headwater, "somethingNew").await?;
     let later = source.behind.mark("later").await?;
     let later = (u64::from(later.seconds()), u64::from(later.ordinal()));
     let is_stored = |status: &serde_json::Value| (position(&set_of(status)?["tip"])? >= later).then_some(());
@@ -215,8 +213,7 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
 /// The first server refuses `$_startAt`, as a member does that is not upgraded yet. The second one is a genuine 8.0.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_continues_after_a_deleted_document_if_its_server_can() -> Result<()> {
-    let servers = [("6.0.27", 2), ("8.0.23", 1)];
-    for (version, starts) in &servers[..1 + usize::from(is_long_run())] {
+    for (version, starts) in [("6.0.27", 2), ("8.0.23", 1)] {
         let env = TestEnvironment::new().await?;
         let source = Double::before(env.replica_set(single(version)).await?, (8, 0)).await?;
         // A collection with a collation is read in natural order. One batch holds only one of these documents.
@@ -251,7 +248,7 @@ async fn a_scan_continues_after_a_deleted_document_if_its_server_can() -> Result
         source.behind.mark("deleted").await?;
         state.lock().1 = true;
         until_complete(&headwater).await?;
-        assert_eq!(state.lock().0, *starts, "{version}");
+        assert_eq!(state.lock().0, starts, "{version}");
         source.on_reply(|_, _| {});
         equals_source(&headwater).await?;
     }

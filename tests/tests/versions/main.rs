@@ -1,5 +1,4 @@
-//! MongoDB from 7.0 on, as source and as target. Every run tests doubles of these servers; the long run
-//! (`HEADWATER_LONG=1`) also installs and tests genuine ones.
+//! MongoDB from 7.0 on, as source and as target.
 
 mod clusters;
 mod double;

@@ -6,8 +6,8 @@ use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use mongodb::Client;
 
 use crate::steps::{
-    create_series, equals_source, is_long_run, measure, protected, require_login, restore, run, shown, single, stored,
-    try_restore, until_status_has,
+    create_series, equals_source, measure, protected, require_login, restore, run, shown, single, stored, try_restore,
+    until_status_has,
 };
 
 async fn set_compatibility(set: &ReplicaSet, release: &str) -> Result<()> {
@@ -21,10 +21,8 @@ async fn set_compatibility(set: &ReplicaSet, release: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs several versions of MongoDB"]
 async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() -> Result<()> {
-    if !is_long_run() {
-        return Ok(());
-    }
     const NAMES: [&str; 2] = ["shop.orders", "shop.series"];
     let env = TestEnvironment::new().await?;
     let mut source = env.replica_set(single("7.0.34")).await?;
@@ -80,10 +78,8 @@ fn viewless() -> ReplicaSetSpec {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs several versions of MongoDB"]
 async fn the_documented_roles_are_enough_for_every_version() -> Result<()> {
-    if !is_long_run() {
-        return Ok(());
-    }
     for spec in [single("7.0.34"), single("8.0.23"), single("8.3.7"), viewless()] {
         let env = TestEnvironment::new().await?;
         let (mut source, mut target) = tokio::try_join!(env.replica_set(spec.clone()), env.replica_set(spec))?;
@@ -111,10 +107,8 @@ async fn the_documented_roles_are_enough_for_every_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs several versions of MongoDB"]
 async fn series_without_a_view_come_back_before_and_after_their_conversions() -> Result<()> {
-    if !is_long_run() {
-        return Ok(());
-    }
     const NAMES: [&str; 2] = ["shop.scanned", "shop.logged"];
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(viewless()).await?;

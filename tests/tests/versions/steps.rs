@@ -12,10 +12,6 @@ use headwater_tests::wire::is_done;
 use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use mongodb::Client;
 
-pub fn is_long_run() -> bool {
-    std::env::var_os("HEADWATER_LONG").is_some()
-}
-
 pub fn single(version: &str) -> ReplicaSetSpec {
     ReplicaSetSpec::single(version).not_replayable()
 }

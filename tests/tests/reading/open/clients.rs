@@ -31,11 +31,8 @@ with pymongo.MongoClient(sys.argv[1]) as client, client.start_session() as sessi
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs mongosh and pymongo"]
 async fn genuine_clients_log_in_and_print_what_they_print_for_the_source() -> Result<()> {
-    if !is_long() {
-        eprintln!("NOT RUN: set HEADWATER_LONG");
-        return Ok(());
-    }
     let env = TestEnvironment::new().await?;
     let shop = Shop::start(&env, 1000).await?;
     shop.db
@@ -141,10 +138,6 @@ async fn dump(env: &TestEnvironment, uri: &str) -> Result<BTreeMap<String, (Valu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_dump_of_an_opened_instant_equals_that_of_its_restore() -> Result<()> {
-    if !is_long() {
-        eprintln!("NOT RUN: set HEADWATER_LONG");
-        return Ok(());
-    }
     let env = TestEnvironment::new().await?;
     let (source, headwater) = backed_up(&env).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(27)).await?;

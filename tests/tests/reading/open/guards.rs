@@ -156,9 +156,6 @@ async fn memory_and_stack(wire: &mut Wire) -> Result<()> {
         .await?;
     fails(wire, &longest(limits::PIPELINE_MAX_STAGES), 2, "stages").await?;
 
-    if !is_long() {
-        return Ok(());
-    }
     // Each of these sorts holds 97 MB.
     let sort = format!(
         "aggregate: 'orders', pipeline: [{{$set: {{text: '{}'}}}}, {{$sort: {{a: 1}}}}], cursor: {{batchSize: 1}}",

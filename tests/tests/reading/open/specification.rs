@@ -81,13 +81,10 @@ async fn run(db: &Database, collection: &str, operation: &Document) -> Result<Bs
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_read_cases_of_the_driver_specification_have_their_results() -> Result<()> {
-    let Ok(folder) = Path::new(env!("CARGO_MANIFEST_DIR"))
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../shared/driver-specs/crud")
         .read_dir()
-    else {
-        eprintln!("SKIPPED: ../shared/driver-specs is not there, so no case of the specification was run");
-        return Ok(());
-    };
+        .context("cannot list ../shared/driver-specs/crud")?;
     let env = TestEnvironment::new().await?;
     let (source, headwater) = backed_up(&env).await?;
     let mut reads = Vec::new();
