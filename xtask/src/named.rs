@@ -191,8 +191,8 @@ mod tests {
     #[test]
     fn a_folder_of_modules_belongs_to_the_file_that_declares_it() {
         let texts = [
-            ("restore/tests/load.rs", "mod oddities;\n"),
-            ("restore/tests/oddities/mod.rs", ""),
+            ("crates/restore/tests/load.rs", "mod oddities;\n"),
+            ("crates/restore/tests/oddities/mod.rs", ""),
             ("tests/tests/cluster/main.rs", "mod storm;\n"),
         ];
         let texts = texts.map(|(file, text)| (PathBuf::from(file), text.to_owned())).into();

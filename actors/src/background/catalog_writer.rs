@@ -1,4 +1,4 @@
-//! Keeps the catalog in the store up to date (`store/src/catalog.rs`), so that a cluster can be recovered from the
+//! Keeps the catalog in the store up to date (`crates/store/src/catalog.rs`), so that a cluster can be recovered from the
 //! store alone; and checks which cluster owns the store.
 //!
 //! The leader writes a catalog within about a second if anything changed that a recovery needs, and within half a

@@ -1,6 +1,6 @@
 //! The catalog: the part of the control state that a new cluster needs after the loss of every daemon, in pieces.
 //!
-//! It is kept in the backing store (`store/src/catalog.rs`), so that the store alone suffices. It leaves out nodes,
+//! It is kept in the backing store (`crates/store/src/catalog.rs`), so that the store alone suffices. It leaves out nodes,
 //! keys, leases, alerts, restores, checks and the audit log, which belong to the lost daemons; the secrets of
 //! connection strings; and the owners of replica sets.
 

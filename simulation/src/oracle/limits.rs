@@ -1,4 +1,4 @@
-//! Checks that the memory and the queues of a daemon stay within `model/src/limits.rs`.
+//! Checks that the memory and the queues of a daemon stay within `crates/model/src/limits.rs`.
 //!
 //! Bytes of request bodies in progress are not checked; the service's reader limits them.
 

@@ -9,7 +9,7 @@ use crate::routes::root;
 
 const NOTHING: [&str; 0] = [];
 /// Crates that read the environment.
-const CRATES: [&str; 3] = ["src", "host/src", "store/src"];
+const CRATES: [&str; 3] = ["src", "crates/host/src", "crates/store/src"];
 /// Pages that name variables of libraries, such as credentials of stores and authorities.
 const GUIDES: [&str; 3] = ["docs/ACCESS.md", "docs/RECOVERY.md", "docs/STORES.md"];
 

@@ -1,0 +1,387 @@
+//! Every limit in one place, with the inequalities that make them safe.
+//!
+//! Limits are in bytes unless the name says otherwise. A limit that users can change is a default here, and a field of
+//! the Settings in `config`.
+
+/// One mebibyte.
+pub const MIB: usize = 1 << 20;
+
+/// The longest name of a deployment, a replica set or a snapshot.
+pub const NAME_MAX_BYTES: usize = 64;
+
+/// The largest user document that a MongoDB server accepts.
+pub const DOCUMENT_MAX_BYTES: usize = 16 * MIB;
+/// The largest BSON accepted anywhere. It exceeds that of a user document, because an oplog entry wraps one, and
+/// because replaying old diffs on newer documents may enlarge these for a moment (`docs/OPLOG.md`, "Entries").
+pub const BSON_MAX_BYTES: usize = 48 * MIB;
+/// The deepest nesting of BSON. The server stores up to 200 levels; an oplog entry wraps a document in a few more.
+pub const BSON_MAX_DEPTH: usize = 256;
+
+/// The largest filter, projection or sort, as text or as BSON. It holds a list of 100 000 ObjectIds as text.
+pub const FILTER_MAX_BYTES: usize = 4 * MIB;
+/// The deepest nesting of a filter, projection or sort, and the most parts of a path. MongoDB documents the same limit
+/// for documents. It bounds the recursion.
+pub const FILTER_MAX_DEPTH: usize = 100;
+/// The most conditions of a filter; a list of `$in` counts once. Each may be evaluated for every document.
+pub const FILTER_MAX_CONDITIONS: usize = 10_000;
+/// The most regular expressions of a filter. Each has its own machine code and stack.
+pub const FILTER_MAX_PATTERNS: usize = 100;
+/// The most numbers in a path. A number can be a position or a name, so each may double the work.
+pub const FIELD_PATH_MAX_POSITIONS: usize = 8;
+/// The longest regular expression, as in MongoDB 6.0.
+pub const PATTERN_MAX_BYTES: usize = 32_764;
+/// The most backtracking steps of a regular expression in one attempt to match. It is the default of PCRE.
+pub const PATTERN_MAX_STEPS: usize = 10_000_000;
+/// The memory of a regular expression for backtracking. The manual of PCRE calls this enough for any pattern.
+pub const PATTERN_STACK_MAX_BYTES: usize = MIB;
+/// The most fields of a sort, as in MongoDB.
+pub const SORT_MAX_FIELDS: usize = 32;
+/// The most array elements that are visited for the sort key of a document. The largest document has fewer, but
+/// positions in nested arrays make a sort visit elements repeatedly.
+pub const SORT_KEY_MAX_STEPS: usize = DOCUMENT_MAX_BYTES / 3;
+/// Bytes of all values that expressions handle for one document: 16 of the largest. It bounds their time and memory.
+pub const EXPRESSION_MAX_BYTES: usize = 16 * DOCUMENT_MAX_BYTES;
+/// The most stages of a pipeline, with those of its views and of the pipelines around it. Each takes space on the stack.
+pub const PIPELINE_MAX_STAGES: usize = 200;
+
+/// Connections of one `headwater open`: two full pools of a driver, and their monitors.
+pub const OPEN_CONNECTIONS_MAX: usize = 256;
+/// Its cursors. An idle one holds about a mebibyte, so together they leave most of the memory free.
+pub const OPEN_CURSORS_MAX: usize = 256;
+/// How long it keeps a cursor that is not read, as MongoDB does.
+pub const OPEN_CURSOR_IDLE_SECONDS: u64 = 600;
+/// Its memory for messages and documents: ten of the largest sorts.
+pub const OPEN_MEMORY_MAX_BYTES: usize = 10 * PAST_MEMORY_MAX_BYTES;
+/// The largest message of a client, as in MongoDB.
+pub const OPEN_MESSAGE_MAX_BYTES: usize = 48_000_000;
+/// The largest message before a login. A handshake has about a kilobyte.
+pub const OPEN_HANDSHAKE_MAX_BYTES: usize = 16 * 1024;
+
+/// A sync slice is closed once it has this much BSON…
+pub const SYNC_SLICE_TARGET_BYTES: usize = 10 * MIB;
+/// …and never has more than this, unless a single document is larger.
+pub const SYNC_SLICE_MAX_BYTES: usize = 15 * MIB;
+/// A slice of leaves is closed at [`SYNC_SLICE_TARGET_BYTES`] compressed, or at so many times as much BSON, which is read again if
+/// the scan is interrupted.
+pub const SYNC_LEAVES_MAX_RATIO: usize = 4;
+/// The most that the leaves of one slice may decompress to, one after the other: a full slice and a document of the greatest
+/// size, with keys of twice their length.
+pub const SYNC_LEAVES_MAX_RAW_BYTES: usize =
+    3 * (SYNC_LEAVES_MAX_RATIO * SYNC_SLICE_TARGET_BYTES + DOCUMENT_MAX_BYTES + MIB);
+/// The most bytes in which a slice lists its leaves: 80 000 leaves, several times as many as so much data can give.
+pub const SYNC_LEAF_LIST_MAX_BYTES: usize = MIB;
+/// An oplog slice is closed at this much BSON…
+pub const OPLOG_SLICE_TARGET_BYTES: usize = 4 * MIB;
+/// …or at this age, in milliseconds.
+pub const OPLOG_SLICE_MAX_AGE_MS: u64 = 200;
+/// The same for a store that bills every request: at Amazon, two writes a second from a busy source cost 26 $ a month,
+/// and five cost 65 $.
+pub const OPLOG_SLICE_MAX_AGE_BILLED_MS: u64 = 500;
+/// The longest that a daemon holds back an empty answer to a request for orders. An agent gives a daemon three seconds, of which
+/// the leader may take half.
+pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
+/// The largest frame that the service accepts in a request: header and compressed payload.
+pub const FRAME_MAX_BYTES: usize = 64 * MIB;
+/// The most BSON that one frame may decompress to; protects against compression bombs.
+pub const FRAME_MAX_RAW_BYTES: usize = 56 * MIB;
+/// The most bytes of a frame's header.
+pub const FRAME_HEADER_MAX_BYTES: usize = MIB;
+
+/// The usual size of a leaf block.
+pub const LEAF_TARGET_BYTES: usize = 64 << 10;
+/// A leaf never ends before this size, except the last one.
+pub const LEAF_MIN_BYTES: usize = LEAF_TARGET_BYTES / 4;
+/// A leaf always ends at this size, unless one record is larger.
+pub const LEAF_MAX_BYTES: usize = LEAF_TARGET_BYTES * 4;
+/// The usual number of children of an interior node…
+pub const NODE_TARGET_CHILDREN: usize = 256;
+/// …its minimum…
+pub const NODE_MIN_CHILDREN: usize = NODE_TARGET_CHILDREN / 4;
+/// …and its maximum.
+pub const NODE_MAX_CHILDREN: usize = NODE_TARGET_CHILDREN * 4;
+/// The most raw bytes of one block: the largest record and some space for the others.
+pub const BLOCK_MAX_BYTES: usize = BSON_MAX_BYTES + MIB;
+/// The most levels of a tree: even with only 2 children per node, enough for any data set.
+pub const TREE_MAX_LEVELS: usize = 48;
+/// A pack is closed at this size.
+pub const PACK_TARGET_BYTES: usize = 16 * MIB;
+
+/// Changes in memory before they are flushed into a layer.
+pub const MEMTABLE_BUDGET_BYTES: usize = 96 * MIB;
+/// Blocks in memory in a block cache.
+pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
+/// The most layers of a head before it must be compacted.
+pub const STACK_MAX_LAYERS: usize = 8;
+/// The most slices or layers that are merged at once; for each, one block or one slice is in memory.
+pub const MERGE_FAN_IN: usize = 64;
+/// Pending changes of one document are one record. At this size the memtable is frozen, so that a record fits into a
+/// block.
+pub const PENDING_CHANGES_MAX_BYTES: usize = 8 * MIB;
+/// Slices of an initial sync that are sorted in memory as one run.
+pub const BUILD_RUN_SLICES: u32 = 4;
+/// Runs of an initial sync that are built at once.
+pub const BUILD_RUNS_AT_ONCE: usize = 2;
+/// The most bytes of documents that the validation of an initial sync reads back.
+pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
+/// Collections that it reads at once, so that thousands of small ones do not each wait for the store.
+pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
+/// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
+pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
+/// Batches of such leaves that it has begun besides the one that it waits for: two are decoded while one is read.
+pub const VALIDATE_BATCHES_AHEAD: usize = 2;
+/// A batch of a scan is closed at this size.
+pub const SCAN_BATCH_BYTES: usize = MIB;
+/// A scan requests its leaves in batches of this size, and holds up to three of them for each layer. At 30 ms for a request to a
+/// bucket, that gives 70 MB/s for each collection.
+pub const READ_AHEAD_BYTES: u64 = MIB as u64;
+/// Requests for one such batch that run at once, if its leaves are scattered over packs: half of the usual 16.
+pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
+/// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.
+pub const COMPACT_CHEAP_FACTOR: u64 = 4;
+
+/// Messages that wait for one actor before senders have to wait.
+pub const MAILBOX_CAPACITY: usize = 64;
+/// Ids of missing documents in one request to an agent.
+pub const FETCH_BATCH: usize = 1000;
+/// Bytes of ids in such a request, in hexadecimal; a single longer id is a request of its own.
+pub const FETCH_BATCH_BYTES: usize = MIB;
+
+/// The longest key of the local key-value disk.
+pub const KV_KEY_MAX_BYTES: usize = 256;
+/// The largest value of the local key-value disk. sled 0.34 moves larger pages to files of their own, which no flush
+/// syncs: see `crates/host/src/real/sled_kv.rs`.
+pub const KV_VALUE_MAX_BYTES: usize = (64 << 10) - 1;
+/// After this many seconds a flush of the local key-value disk counts as hung, and the process ends. A flush takes
+/// milliseconds; Linux waits 30 seconds for a request to a disk before it resets the disk, which may happen once within
+/// a flush.
+pub const KV_FLUSH_MAX_SECONDS: u64 = 60;
+/// Open files that a daemon or an agent may need at once: 512 threads that read or write one each, 4 connections for each
+/// of 512 replica sets, 16 for each of [`RESTORES_RUNNING_MAX`] restores, and a quarter more for users and other nodes.
+pub const OPEN_FILES_WANTED: u64 = 4096;
+/// What to do if a process may open too few files.
+pub const OPEN_FILES_CURE: &str =
+    "raise the hard limit (LimitNOFILE= of a systemd unit, --ulimit nofile= of a container)";
+/// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
+/// for an initial sync.
+pub const FILES_PER_STREAM: u64 = 12;
+/// The other files of an agent: [`SERVICE_CALLS_AT_ONCE`] for each of four kinds of call, for the idle connections to each
+/// of two other daemons, and as a reserve.
+pub const AGENT_OWN_FILES: u64 = 448;
+/// Calls of one kind (opens, reports, oplog, documents) that an agent makes at once, each on a connection. That is four times
+/// the frames that a daemon reads at once, and leaves most of its 1024 connections to others.
+pub const SERVICE_CALLS_AT_ONCE: usize = 64;
+/// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
+pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
+/// Polls of all idle streams of an agent, which take about a twentieth of a core on each side…
+pub const IDLE_POLLS_PER_SECOND: u64 = 250;
+/// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
+pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
+
+/// The largest command that is submitted to the cluster, encoded.
+pub const COMMAND_MAX_BYTES: usize = 32 << 10;
+/// The most bytes of encoded commands in one Raft entry.
+pub const ENTRY_MAX_BYTES: usize = 48 << 10;
+/// The control state is stored in pieces of this size.
+pub const CONTROL_PIECE_BYTES: usize = 32 << 10;
+/// The largest encoded control state that a node reads from its disk or from a peer.
+pub const CONTROL_STATE_MAX_BYTES: usize = 256 * MIB;
+/// Commands that wait to be submitted before callers have to wait.
+pub const CONTROL_MAILBOX_CAPACITY: usize = 1024;
+/// The largest settings, key or certificate file. The trusted authorities of a whole system, with their descriptions,
+/// take about one MiB.
+pub const TEXT_FILE_MAX_BYTES: usize = 4 * MIB;
+/// Lines of its log that a daemon keeps for support bundles: days of normal work, or the last minutes of trouble.
+pub const SUPPORT_LOG_LINES: usize = 2000;
+/// The longest of those lines, so that all of them take less than 4 MiB.
+pub const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
+/// Bytes of a log file in a support bundle, which should still fit into an e-mail.
+pub const SUPPORT_LOG_FILE_MAX_BYTES: u64 = 4 << 20;
+/// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
+pub const DOCTOR_STORE_S: u64 = 20;
+/// Seconds that `doctor` waits for a node, which tests its links first and then its stores and master keys.
+pub const DOCTOR_NODE_S: u64 = 50;
+/// `doctor` warns of clocks that differ by so many seconds: more than a slow answer explains.
+pub const CLOCK_SKEW_WARNING_S: u64 = 5;
+/// `doctor` warns so many days before a certificate expires. Automatic renewals are due at 30 days, so one has failed.
+pub const CERTIFICATE_WARNING_DAYS: i64 = 21;
+/// A directory is nearly full with less than this percentage of free space, which a groom needs to rewrite packs.
+pub const SPACE_LOW_PERCENT: u64 = 10;
+/// The longest API key in a file: it has to fit into an HTTP header, and servers accept 8 KiB for all headers.
+pub const KEY_MAX_BYTES: usize = 4 << 10;
+/// The longest connection string.
+pub const URI_MAX_BYTES: usize = 4 << 10;
+/// The longest name of an image.
+pub const IMAGE_NAME_MAX_BYTES: usize = 256;
+/// The longest text of a problem or error that users see; longer ones are truncated.
+pub const PROBLEM_MAX_BYTES: usize = 2 << 10;
+/// The longest request or cursor of a restore in the control state.
+pub const RESTORE_TEXT_MAX_BYTES: usize = 24 << 10;
+/// Deployments in one cluster.
+pub const DEPLOYMENTS_MAX: usize = 4096;
+/// Items in a page of a list, unless the request says otherwise: about two screens.
+pub const PAGE_DEFAULT_ITEMS: usize = 50;
+/// Most items in a page of a list. All deployments fit into one, so that a caller can get them in one order.
+pub const PAGE_MAX_ITEMS: usize = 5000;
+/// Replica sets in one deployment.
+pub const REPLICA_SETS_PER_DEPLOYMENT: usize = 256;
+/// Snapshots of one replica set that are requested but not complete.
+pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
+/// A collection is counted exactly if it has at most this many changes since its last compaction. For each, a block may
+/// have to be read, which takes a tenth of a millisecond: five seconds at most.
+pub const COUNT_CHANGES_MAX: u64 = 50_000;
+
+/// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
+pub const UNKNOWN_OPTIONS_MAX: usize = 8;
+/// Requests that read the past on one daemon at once. Each may fill a memtable and keep a core busy.
+pub const PAST_READS_MAX: usize = 4;
+/// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.
+pub const PAST_READ_DEFAULT_BYTES: u64 = 100_000_000_000;
+/// How long it runs unless it asks for more: the time for those bytes at 30 MB/s.
+pub const PAST_DEFAULT_SECONDS: u64 = 3600;
+/// How long it runs at most, so that a forgotten reader frees its place.
+pub const PAST_MAX_SECONDS: u64 = 86_400;
+/// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
+pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
+/// Instants of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
+pub const PAST_INSTANTS_KEPT: usize = 8;
+/// Memory of one such instant, enough for several hundred thousand small updates. A larger one is built for each request.
+pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
+/// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
+pub const INDEXED_KEYS_MAX: usize = 16;
+/// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
+pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
+/// Writes of a rewind in one command: few enough that the answer has space for an error about each.
+pub const REWIND_BATCH_WRITES: usize = 1000;
+/// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.
+pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
+/// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
+/// or 20 seconds for the next entry of an idle member of a sharded cluster.
+pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
+/// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
+pub const CHUNKS_MAX: usize = 4_000_000;
+/// Restores that run at once.
+pub const RESTORES_RUNNING_MAX: usize = 32;
+/// Restores that are kept in the control state, running ones included.
+pub const RESTORES_KEPT: usize = 500;
+/// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
+pub const RESTORES_RESUMABLE: usize = 8;
+/// Remarks about one restore that are kept, including those on omitted data; the others are only counted…
+pub const RESTORE_REMARKS_KEPT: usize = 16;
+/// …and the longest of them.
+pub const RESTORE_REMARK_MAX_BYTES: usize = 256;
+/// Checks of one replica set that wait or run.
+pub const CHECKS_WAITING_PER_SET: usize = 8;
+/// Ended checks of one kind that are kept for each replica set.
+pub const CHECKS_KEPT_PER_KIND: usize = 5;
+/// Findings of one check that are kept as text; the others are only counted.
+pub const CHECK_FINDINGS_KEPT: usize = 20;
+/// The longest text of a finding.
+pub const FINDING_MAX_BYTES: usize = 512;
+/// Damaged objects of one replica set that are listed one by one.
+pub const DAMAGE_KEPT_PER_SET: usize = 256;
+/// A range that is compared with the source ends after this many bytes, which both sides read within a second…
+pub const COMPARED_RANGE_BYTES: u64 = 8 * MIB as u64;
+/// …or after this many documents, which take as long if they are small.
+pub const COMPARED_RANGE_DOCUMENTS: usize = 20_000;
+/// The most documents of a range that cannot end earlier, or of which the source has far more than the backup. Each
+/// takes about 300 bytes of memory while the differences are searched.
+pub const COMPARED_RANGE_MAX_DOCUMENTS: usize = 500_000;
+/// The longest `_id` at which a range ends: it is part of a command that reports the progress.
+pub const COMPARED_BOUND_MAX_BYTES: usize = 1024;
+/// The most bytes of one answer of an agent to a comparison: enough for the largest range with `_id`s of 200 bytes.
+pub const COMPARED_ANSWER_MAX_BYTES: usize = 128 * MIB;
+/// Copies from the source wait in memory until they have this size, which fits into the memtable; then they take effect.
+pub const REPAIR_BYTES: u64 = 64 * MIB as u64;
+/// The most bytes that one comparison copies again. For more, an initial sync is faster.
+pub const REPAIRED_MAX_BYTES: u64 = 16 * REPAIR_BYTES;
+/// Repairs of one replica set that are kept: more than one a day for the longest point-in-time window, which is a year.
+pub const REPAIRS_KEPT_PER_SET: usize = 512;
+/// Alerts that are kept, open ones included.
+pub const ALERTS_KEPT: usize = 500;
+/// Holds of one deployment that are kept, released ones included.
+pub const HOLDS_KEPT: usize = 100;
+/// Patterns for collections that a deployment empties on purpose: what disappears there does not count as a loss.
+pub const PURGES_MAX: usize = 64;
+/// The longest `database.collection`, by MongoDB's own limit.
+pub const NAMESPACE_MAX_BYTES: usize = 255;
+/// The longest id, kind and subject of an alert together.
+pub const ALERT_ID_MAX_BYTES: usize = 1024;
+/// Actions that the audit log keeps.
+pub const AUDIT_KEPT: usize = 1000;
+/// Reads of the past that it keeps beside them, so that no read displaces another kind of action.
+pub const AUDIT_READS_KEPT: usize = 1000;
+/// Equal reads within this time have one entry: a graphical client sends several for each click.
+pub const AUDIT_REPEAT_MS: u64 = 3_600_000;
+/// The longest text of an action.
+pub const AUDIT_TEXT_MAX_BYTES: usize = 256;
+/// Nodes of one cluster.
+pub const NODES_MAX: usize = 64;
+/// API keys of one cluster.
+pub const KEYS_MAX: usize = 4096;
+/// Deployments to which one API key can be limited.
+pub const KEY_SCOPE_MAX: usize = 64;
+
+/// Attempts to create a checkpoint while an operation such as a resharding is running at its time. The last attempt is
+/// used anyway, and marked.
+pub const CHECKPOINT_ATTEMPTS: u32 = 12;
+/// The pause after the first attempt, in milliseconds; each pause is twice as long as the one before…
+pub const CHECKPOINT_REST_MS: i64 = 500;
+/// …up to this: about two minutes in all.
+pub const CHECKPOINT_REST_MAX_MS: i64 = 16_000;
+/// How many of the running operations are listed…
+pub const UNDER_WAY_KEPT: usize = 8;
+/// …and the longest text of each.
+pub const UNDER_WAY_MAX_BYTES: usize = 400;
+
+const _: () = assert!(SYNC_SLICE_TARGET_BYTES < SYNC_SLICE_MAX_BYTES && SYNC_SLICE_MAX_BYTES < DOCUMENT_MAX_BYTES);
+const _: () = assert!(OPLOG_SLICE_MAX_AGE_MS <= OPLOG_SLICE_MAX_AGE_BILLED_MS);
+const _: () = assert!(DOCUMENT_MAX_BYTES < BSON_MAX_BYTES, "replay may exceed the user limit");
+const _: () = assert!(
+    BSON_MAX_BYTES < FRAME_MAX_RAW_BYTES,
+    "the largest entry must fit into a frame"
+);
+const _: () = assert!(
+    FRAME_MAX_RAW_BYTES < FRAME_MAX_BYTES,
+    "incompressible data must fit too"
+);
+const _: () = assert!(LEAF_MIN_BYTES < LEAF_TARGET_BYTES && LEAF_TARGET_BYTES < LEAF_MAX_BYTES);
+const _: () = assert!(LEAF_MAX_BYTES < BLOCK_MAX_BYTES && BSON_MAX_BYTES < BLOCK_MAX_BYTES);
+const _: () = assert!(PENDING_CHANGES_MAX_BYTES + BSON_MAX_BYTES / 2 < BLOCK_MAX_BYTES);
+const _: () = assert!(
+    2 <= NODE_MIN_CHILDREN && NODE_MIN_CHILDREN < NODE_TARGET_CHILDREN && NODE_TARGET_CHILDREN < NODE_MAX_CHILDREN
+);
+const _: () = assert!(
+    RESTORE_TEXT_MAX_BYTES + PROBLEM_MAX_BYTES + (RESTORE_REMARKS_KEPT + 1) * RESTORE_REMARK_MAX_BYTES + 1024
+        < COMMAND_MAX_BYTES,
+    "an update must fit"
+);
+const _: () = assert!(
+    COMMAND_MAX_BYTES < ENTRY_MAX_BYTES,
+    "an entry takes at least one command"
+);
+const _: () = assert!(
+    ENTRY_MAX_BYTES + 1024 < KV_VALUE_MAX_BYTES,
+    "an entry with its frame is one value"
+);
+const _: () = assert!(
+    CONTROL_PIECE_BYTES + 1024 < KV_VALUE_MAX_BYTES,
+    "a piece with its frame is one value"
+);
+const _: () = assert!(
+    AUDIT_KEPT > RESTORES_RUNNING_MAX,
+    "the audit log must name the user of every running restore"
+);
+const _: () = assert!(CHECKPOINT_REST_MS < CHECKPOINT_REST_MAX_MS && CHECKPOINT_ATTEMPTS < 32);
+const _: () = assert!(
+    UNDER_WAY_KEPT * UNDER_WAY_MAX_BYTES + 4096 < COMMAND_MAX_BYTES,
+    "the listed operations must fit"
+);
+const _: () = assert!(RESTORES_RUNNING_MAX < RESTORES_KEPT);
+const _: () = assert!(
+    (KEY_SCOPE_MAX + 4) * (NAME_MAX_BYTES + 8) < COMMAND_MAX_BYTES,
+    "a key must fit"
+);
+const _: () = assert!(
+    (CHECK_FINDINGS_KEPT + 4) * FINDING_MAX_BYTES < COMMAND_MAX_BYTES,
+    "an update of a check must fit"
+);

@@ -1,0 +1,681 @@
+//! The requests and answers of the user's API. Its endpoints are defined in `crates/service/src/api/` and described in
+//! `docs/API.md`.
+
+use std::collections::BTreeMap;
+
+pub use headwater_model::{BackupState, Phase};
+use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, ReplicaSetId, SnapshotId};
+use serde::{Deserialize, Serialize};
+
+pub use crate::position::Position;
+
+/// A deployment to back up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AddDeployment {
+    /// The name of the new deployment.
+    pub name: DeploymentName,
+    /// The connection string of the source, with its password.
+    pub uri: String,
+    /// Seconds between scheduled snapshots. Without it the setting of the service applies, by default 6 hours.
+    #[serde(default)]
+    pub snapshot_interval_seconds: Option<u64>,
+    /// Whether the stored data is encrypted. Without it the setting of the service applies. It cannot be changed later.
+    #[serde(default)]
+    pub encrypt: Option<bool>,
+    /// Whether the balancer of a sharded cluster is stopped while a snapshot is taken. `false` keeps the present
+    /// setting of a deployment that exists.
+    #[serde(default)]
+    pub stop_balancer: bool,
+}
+
+/// A new connection string for a deployment: a new password, other hosts or options, a renamed replica set.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ChangeSource {
+    /// The connection string of the source, with its password.
+    pub uri: String,
+    /// Whether the source may be a different one, or may have lost the oplog that the backup needs. In both cases a new
+    /// initial sync begins; without this field the request is refused.
+    #[serde(default)]
+    pub new_source: bool,
+}
+
+/// A deployment with its new connection string.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SourceChanged {
+    /// Whether a new initial sync begins. Otherwise the backup continues where it was.
+    pub resync: bool,
+    /// Why no agent could try the connection string; `null` if an agent has tried it.
+    #[serde(default)]
+    pub untried: Option<String>,
+    /// The deployment after the change.
+    #[serde(flatten)]
+    pub deployment: DeploymentView,
+}
+
+/// Whether a deployment is backed up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum DeploymentState {
+    /// It is backed up.
+    Active,
+    /// A user has stopped the backup. Its snapshots are kept.
+    Stopped,
+}
+
+/// A deployment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeploymentView {
+    /// The name of the deployment.
+    pub name: DeploymentName,
+    /// The connection string of the source, without its password.
+    pub uri: String,
+    /// Options of the connection string that are ignored, one sentence each.
+    #[serde(default)]
+    #[serde(rename = "notes")]
+    pub remarks: Vec<String>,
+    /// `replica set` or `sharded cluster`.
+    #[serde(default)]
+    pub kind: String,
+    /// Whether it is backed up or stopped.
+    pub state: DeploymentState,
+    /// Seconds between scheduled snapshots.
+    pub snapshot_interval_seconds: u64,
+    /// Whether the balancer of a sharded cluster is stopped while a snapshot is taken.
+    #[serde(default)]
+    pub stop_balancer: bool,
+    /// The keys of the stored data; `null` if it is not encrypted.
+    #[serde(default)]
+    pub encryption: Option<EncryptionView>,
+    /// Why no agent has reached the source yet, with the remedy. `null` once an agent has, and during its first
+    /// attempt.
+    #[serde(default)]
+    pub unreached: Option<String>,
+    /// The state of the backup.
+    #[serde(default)]
+    pub backup: Option<Health>,
+    /// Its replica sets.
+    pub replica_sets: Vec<ReplicaSetStatus>,
+}
+
+/// The state of a backup, with the reasons.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Health {
+    /// The state: that of the first entry of `troubles`, or `protected`.
+    pub state: BackupState,
+    /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
+    pub troubles: Vec<TroubleView>,
+}
+
+/// One thing that keeps a backup from being protected.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TroubleView {
+    /// The state that it causes.
+    pub state: BackupState,
+    /// The kind of alert that it causes, such as `agent_down`.
+    pub kind: String,
+    /// When it began, as RFC 3339; `null` if that is not known.
+    pub since: Option<String>,
+    /// Seconds since it began. This is measured, so it is right even if a clock was changed.
+    pub lasts_seconds: Option<u64>,
+    /// The reason and the remedy, for people.
+    pub reason: String,
+}
+
+/// The keys of an encrypted deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct EncryptionView {
+    /// The id of the key that the stored data is encrypted with.
+    pub data_key: DataKeyId,
+    /// The name of the master key that the data key is encrypted with.
+    pub master_key: MasterKeyId,
+}
+
+/// The keys of a deployment after its data key was encrypted again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Rewrapped {
+    /// Whether the data key is now encrypted with another master key than before.
+    pub changed: bool,
+    /// The present keys.
+    #[serde(flatten)]
+    pub encryption: EncryptionView,
+}
+
+/// The backup of one replica set.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReplicaSetStatus {
+    /// `DEPLOYMENT/REPLICA_SET`.
+    pub name: ReplicaSetId,
+    /// The part that it has in a sharded cluster, for people; `null` for a single replica set.
+    #[serde(default)]
+    pub role: Option<String>,
+    /// The source's version of MongoDB; `null` until an agent has reported it.
+    #[serde(default)]
+    pub server_version: Option<String>,
+    /// How far this release supports that version: `tested`, `known from its source` or `unknown`.
+    #[serde(default)]
+    pub version_support: Option<String>,
+    /// The node of the cluster that does the work for this replica set.
+    #[serde(default)]
+    pub node: Option<u64>,
+    /// Counts the initial syncs. Positions can be compared only within one incarnation.
+    pub incarnation: Incarnation,
+    /// How far the initial sync is; `complete` after it.
+    pub phase: Phase,
+    /// The newest oplog entry that is stored.
+    pub tip: Option<Position>,
+    /// The newest oplog entry that is applied to the current image of the data.
+    pub applied: Option<Position>,
+    /// How much older the newest stored entry is than the newest entry of the source, in seconds. It grows while no
+    /// agent reaches the source.
+    pub lag_seconds: Option<u64>,
+    /// The newest range in which every point in time can be restored.
+    pub restorable: Option<Range>,
+    /// The newest complete snapshot.
+    pub last_snapshot: Option<SnapshotView>,
+    /// The progress of the scan during an initial sync.
+    pub scan: Option<crate::agent::ScanProgress>,
+    /// Why the backup cannot continue, with the remedy; `null` if it can.
+    pub problem: Option<String>,
+    /// The state of the backup; `null` if the node runs release 0.1.0.
+    #[serde(default)]
+    pub state: Option<BackupState>,
+    /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
+    #[serde(default)]
+    pub troubles: Vec<TroubleView>,
+    /// The agent that reads the source.
+    pub agent: Option<AgentView>,
+    /// How far the clocks of the source and of the agent are ahead of the daemon's clock; `null` until an agent has reported.
+    #[serde(default)]
+    pub clocks: Option<ClocksView>,
+    /// Fields of the last day's `collMod` entries that this release does not know, and ignores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown_options: Vec<String>,
+    /// The space that the backup takes in the store; `null` if the node that does the work does not answer.
+    #[serde(default)]
+    pub storage: Option<StorageView>,
+    /// The results of checks and restore verifications.
+    #[serde(default)]
+    pub integrity: crate::integrity::IntegrityStatus,
+}
+
+/// How far other clocks are ahead of the clock of the daemon that does the work for the replica set. Negative values mean that
+/// they are behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ClocksView {
+    /// How far the clock of the agent is ahead, in seconds.
+    pub agent_ahead_seconds: i64,
+    /// How far the clock of the source is ahead, in seconds; `null` until the source has answered.
+    pub source_ahead_seconds: Option<i64>,
+}
+
+/// The space that a backup takes in the store, after compression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StorageView {
+    /// The size of the snapshots and of the current image of the data, in bytes.
+    pub blocks_bytes: u64,
+    /// The size of the stored oplog, in bytes.
+    pub oplog_bytes: u64,
+    /// How many bytes a day of changes adds, before anything expires; `null` during the first hour.
+    pub new_bytes_per_day: Option<u64>,
+}
+
+/// An agent.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AgentView {
+    /// The id of the agent.
+    pub id: String,
+    /// The host that it runs on.
+    pub host: String,
+    /// Its version.
+    pub version: String,
+    /// Seconds since its last request.
+    pub seen_seconds_ago: u64,
+}
+
+/// A range of positions, both ends included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Range {
+    /// The first position.
+    pub from: Position,
+    /// The last position.
+    pub to: Position,
+}
+
+/// Query parameters for deleting a snapshot.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeleteSnapshotQuery {
+    /// Whether the snapshot is deleted even if nothing can be restored without it.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// A snapshot.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SnapshotView {
+    /// The id of the snapshot.
+    pub id: SnapshotId,
+    /// The replica set that it shows.
+    pub replica_set: ReplicaSetId,
+    /// The incarnation of the replica set that it belongs to.
+    pub incarnation: Incarnation,
+    /// The position that it shows; `null` until it is complete.
+    pub at: Option<Position>,
+    /// When it was completed, or requested if it is not complete, as RFC 3339.
+    pub created: String,
+    /// Whether it can be restored.
+    pub complete: bool,
+    /// The size of its documents as BSON, in bytes.
+    pub logical_bytes: u64,
+    /// Bytes that were stored for this snapshot and are not shared with earlier ones.
+    pub stored_bytes: u64,
+    /// How many documents it has.
+    pub documents: u64,
+    /// How many collections it has.
+    pub collections: u64,
+    /// Why it was taken: `schedule`, `demand`, `sync` (after an initial sync) or `repair` (of a difference from the source).
+    pub reason: String,
+    /// The retention tiers that keep it: `base`, `daily`, `weekly`, `monthly`. Empty until it is complete.
+    #[serde(default)]
+    pub tiers: Vec<String>,
+    /// When it expires, as RFC 3339; `null` if it never expires or is not complete.
+    #[serde(default)]
+    pub expires: Option<String>,
+    /// Whether it is kept regardless of `expires`.
+    #[serde(default)]
+    pub keep: bool,
+    /// Every reason that keeps it now, for people. Empty if it is about to be deleted.
+    #[serde(default)]
+    pub kept_because: Vec<String>,
+    /// The damage that prevents a full restore, for people; `null` if none is known.
+    #[serde(default)]
+    pub damaged: Option<String>,
+    /// For a snapshot of a sharded cluster: the replica sets that it shows at one cluster time. Otherwise empty.
+    #[serde(default)]
+    pub members: Vec<ReplicaSetId>,
+    /// Why the data of its replica sets may not fit together, for people; `null` if it does.
+    #[serde(default)]
+    pub possibly_inconsistent: Option<String>,
+    /// The position of a later repair: the backup differed from the source until then, possibly in this snapshot too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub differed_until: Option<Position>,
+    /// What the snapshot waits for while it is being taken, for people.
+    #[serde(default)]
+    pub waits_for: Option<String>,
+}
+
+/// The points in time that can be restored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Timeline {
+    /// Ranges in which every oplog entry can be restored.
+    pub ranges: Vec<TimelineRange>,
+    /// The snapshots, the oldest first.
+    pub snapshots: Vec<SnapshotView>,
+    /// For a sharded cluster: ranges of cluster times at which all its replica sets can be restored together.
+    #[serde(default)]
+    pub whole_cluster: Vec<Range>,
+}
+
+/// A range in which every oplog entry of a replica set can be restored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TimelineRange {
+    /// The replica set.
+    pub replica_set: ReplicaSetId,
+    /// The incarnation that the positions belong to.
+    pub incarnation: Incarnation,
+    /// The positions.
+    pub range: Range,
+}
+
+/// The point in time to restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum At {
+    /// The newest point in time that can be restored.
+    Latest,
+    /// A snapshot, by its id.
+    Snapshot(SnapshotId),
+    /// Everything up to this oplog entry, which is included.
+    Position(Position),
+    /// Everything up to the end of this second, by the clock of the source; in milliseconds since 1970.
+    WallClock(i64),
+}
+
+/// Where restored data goes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Destination {
+    /// A running MongoDB, by its connection string. The daemon writes to it.
+    Uri(String),
+    /// An archive that the caller reads from `GET /api/v1/restores/{id}/archive`. The command line also uses it for
+    /// restores to a directory or a file.
+    Archive,
+    /// For a sharded cluster: empty replica sets that become a new cluster. The connection string of each shard by its
+    /// name, and that of the config servers by the name of their replica set.
+    Cluster(BTreeMap<String, String>),
+}
+
+/// A restore to start.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestoreOrder {
+    /// The restore.
+    #[serde(flatten)]
+    pub request: RestoreRequest,
+    /// A random number chosen by the caller. A second request with the same token returns the restore that the first
+    /// one started, so a request without an answer can be repeated safely.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<u64>,
+}
+
+/// What to restore, and where to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestoreRequest {
+    /// The point in time.
+    pub at: At,
+    /// Where the data goes.
+    pub to: Destination,
+    /// The replica set of the deployment. Without it the whole deployment is restored.
+    #[serde(default)]
+    pub replica_set: Option<String>,
+    /// Patterns of namespaces to restore: `db.coll`, `db.*` or `*`. Empty for all.
+    #[serde(default)]
+    pub include: Vec<String>,
+    /// Patterns of namespaces to leave out, even if `include` has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+    /// New names for namespaces.
+    #[serde(default)]
+    pub rename: Vec<Rename>,
+    /// Whether users and roles are restored; with `include`, only those of the databases that it names.
+    #[serde(default)]
+    pub with_users: bool,
+    /// Whether all users and roles are restored, whatever `include` says.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub all_users: bool,
+    /// Whether documents never expire at the target, although they do at the source.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub no_expiry: bool,
+    /// Whether collections that exist at the target are dropped first. Otherwise the restore is refused if one exists.
+    #[serde(default)]
+    pub drop: bool,
+    /// Whether the target may run an older version of MongoDB than the source. Time series cannot be restored there,
+    /// and options that it does not know are replaced.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub allow_older_target: bool,
+}
+
+impl RestoreRequest {
+    /// A request that restores everything but users and roles, under the original names.
+    pub fn everything(at: At, to: Destination) -> Self {
+        RestoreRequest {
+            at,
+            to,
+            replica_set: None,
+            include: Vec::new(),
+            exclude: Vec::new(),
+            rename: Vec::new(),
+            with_users: false,
+            all_users: false,
+            no_expiry: false,
+            drop: false,
+            allow_older_target: false,
+        }
+    }
+}
+
+fn is_false(value: &bool) -> bool {
+    !value
+}
+
+/// A new name for a namespace, or for all that fit a pattern. A `*` stands for the same text in both fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Rename {
+    /// The name or pattern in the backup.
+    pub from: String,
+    /// The name or pattern at the target.
+    pub to: String,
+}
+
+/// Part of the message with status 422 that refuses an instant at which transactions over several shards were prepared.
+pub const UNDECIDED: &str = "not decided in the oplog stored";
+
+/// What a restore does.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestorePlanView {
+    /// The replica set that is restored.
+    pub replica_set: ReplicaSetId,
+    /// The incarnation of the replica set that the data comes from.
+    pub incarnation: Incarnation,
+    /// The exact position that is restored.
+    pub at: Position,
+    /// The name of the image that the restore starts from.
+    pub base: String,
+    /// The position of that image.
+    pub base_at: Position,
+    /// How many pieces of the stored oplog are applied to the image.
+    pub oplog_slices: u64,
+    /// The stored size of the oplog that is applied to the image, in bytes.
+    pub oplog_bytes: u64,
+    /// The collections that are restored.
+    pub namespaces: Vec<PlannedNamespace>,
+    /// How many collections are missing in `namespaces`: a restore that was started lists only the first ones.
+    #[serde(default)]
+    pub namespaces_left_out: u64,
+    /// The size of the collections that are missing in `namespaces`, as BSON, in bytes.
+    #[serde(default)]
+    pub bytes_left_out: u64,
+    /// Users and roles that are restored, such as `user shop.app`.
+    #[serde(default)]
+    pub accounts: Vec<String>,
+    /// Collections that will delete documents by their age at the target, for people.
+    #[serde(default)]
+    pub expiring: Vec<String>,
+    /// What is left out or changed, for people.
+    #[serde(default)]
+    #[serde(rename = "notes")]
+    pub remarks: Vec<String>,
+    /// Collections that are dropped at the target.
+    #[serde(default)]
+    pub dropped: Vec<String>,
+    /// Why the target cannot be reached now, for people. The restore waits for it.
+    #[serde(default)]
+    pub unreachable: Option<String>,
+    /// What may still stop the restore and can be known only by writing, for people.
+    #[serde(default)]
+    pub unchecked: Vec<String>,
+    /// The connection string of the target without its password, or `archive`. Restores to a directory or a file are
+    /// archives for the service: the command line writes the files.
+    pub to: String,
+    /// For a whole sharded cluster: its replica sets, the config servers first. `base` then names the image of each of
+    /// them in this order, and `base_at` is the earliest of their positions.
+    #[serde(default)]
+    pub members: Vec<ReplicaSetId>,
+}
+
+/// A collection that is restored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PlannedNamespace {
+    /// Its namespace in the backup.
+    pub from: String,
+    /// Its namespace at the target.
+    pub to: String,
+    /// How many documents it has at the point in time.
+    pub documents: u64,
+    /// Its approximate size as BSON, in bytes.
+    pub bytes: u64,
+    /// Whether `documents` is an estimate, as `bytes` always is.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_estimate: bool,
+}
+
+/// The state of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreState {
+    /// It is waiting or running.
+    Running,
+    /// All data is at the target and was verified there.
+    Finished,
+    /// It failed; `error` says why.
+    Failed,
+    /// A user cancelled it. What it had written stays at the target.
+    Cancelled,
+}
+
+/// A restore.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RestoreView {
+    /// The number of the restore.
+    pub id: u64,
+    /// What it does.
+    pub plan: RestorePlanView,
+    /// Whether it runs or how it ended.
+    pub state: RestoreState,
+    /// How many documents were written.
+    pub documents_done: u64,
+    /// Bytes that were written, as BSON; for an archive, bytes of the archive that were sent.
+    pub bytes_done: u64,
+    /// Bytes that will be written, as BSON; an estimate if oplog is applied to the image.
+    pub bytes_total: u64,
+    /// The step that it is at: `preparing`, `documents`, `indexes`, `verifying` or `finished`.
+    pub step: String,
+    /// Why it failed. While it runs: what blocks it at present; the service keeps trying.
+    pub error: Option<String>,
+    /// What was left out or changed, for people.
+    #[serde(default)]
+    #[serde(rename = "notes")]
+    pub remarks: Vec<String>,
+    /// What the target refused, each with the reason, for people. Everything else was restored.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+    /// The number of the restore that must end before this one begins: restores of one replica set run one after the
+    /// other.
+    #[serde(default)]
+    pub waits_for: Option<u64>,
+    /// When it was requested, as RFC 3339.
+    pub created: String,
+    /// When it ended, as RFC 3339; `null` while it runs, and for restores that ended in release 0.1.0.
+    #[serde(default)]
+    pub ended: Option<String>,
+    /// Seconds from its request to its end; `null` if `ended` is.
+    #[serde(default)]
+    pub seconds: Option<u64>,
+}
+
+/// The state of the service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Status {
+    /// The version of the node that answers.
+    pub version: String,
+    /// The state of every deployment.
+    #[serde(default)]
+    pub deployments: Vec<DeploymentStatus>,
+    /// Every replica set.
+    pub replica_sets: Vec<ReplicaSetStatus>,
+    /// The open alerts as text, for people. Programs read `open_alerts`.
+    #[cfg_attr(feature = "schema", schemars(extend("deprecated" = true)))]
+    pub alerts: Vec<String>,
+    /// The open alerts.
+    #[serde(default)]
+    pub open_alerts: Vec<crate::integrity::AlertView>,
+}
+
+/// The state of the backup of a deployment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeploymentStatus {
+    /// The name of the deployment.
+    pub name: DeploymentName,
+    /// The state: that of the first entry of `troubles`, or `protected`.
+    pub state: BackupState,
+    /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
+    pub troubles: Vec<TroubleView>,
+}
+
+/// The nodes of the cluster, as seen by the node that answers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ClusterView {
+    /// The id of the cluster.
+    pub cluster: String,
+    /// The number of the node that answers.
+    pub node: u64,
+    /// The number of the leader; `null` if none is known.
+    pub leader: Option<u64>,
+    /// All nodes.
+    pub nodes: Vec<NodeView>,
+    /// The feature level that the cluster uses: 1 is that of release 0.1.0, 2 that of 0.2.0.
+    #[serde(default = "first_level")]
+    pub level: u32,
+    /// An upgrade that is not complete; `null` if there is none.
+    #[serde(default)]
+    pub upgrade: Option<UpgradeView>,
+}
+
+pub(crate) fn first_level() -> u32 {
+    1
+}
+
+/// An upgrade that is not complete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UpgradeView {
+    /// The version that every node must run, or a later one.
+    pub version: String,
+    /// The numbers of the nodes that run an older version or do not answer.
+    pub waits_for: Vec<u64>,
+}
+
+/// A node of the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeView {
+    /// The number of the node. Numbers are never used again.
+    pub id: u64,
+    /// The address at which the other nodes reach it.
+    pub address: String,
+    /// Whether it answers.
+    pub answers: bool,
+    /// Milliseconds since its last answer.
+    pub silent_ms: u64,
+    /// Whether it has a vote. A new node gets one when it has the whole control state.
+    pub voter: bool,
+    /// Whether it is the leader.
+    pub leader: bool,
+    /// Whether it is drained: it gets no replica sets.
+    pub draining: bool,
+    /// Whether its process is about to end.
+    pub leaving: bool,
+    /// The replica sets that it does the work for.
+    pub replica_sets: Vec<ReplicaSetId>,
+    /// The version that it runs; `null` until it has answered.
+    #[serde(default)]
+    pub version: Option<String>,
+}

@@ -1,0 +1,151 @@
+//! Checks that the schemas in `docs/openapi.json` match the types of the API. `cargo xtask api` writes them.
+//!
+//! This needs the feature `schema`, so that no other build compiles `schemars`.
+
+use std::path::Path;
+
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::admin::{
+    AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
+    RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, Timeline,
+};
+use headwater_protocol::agent::{Accepted, Refusal};
+use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::integrity::{
+    Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
+};
+use headwater_protocol::lists::{Namespaces, NamespacesRequest, Overview, Page, PlanRequest};
+use headwater_protocol::past::{
+    ChangesRequest, DefinitionsRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, ScanRequest,
+    VersionsRequest,
+};
+use headwater_protocol::retention::{
+    ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
+    SnapshotChange,
+};
+use schemars::generate::SchemaSettings;
+use serde_json::{Map, Value, json};
+
+/// The definitions of these types, and of all types that they contain.
+macro_rules! definitions {
+    ($settings:expr, [$($type:ty),* $(,)?]) => {{
+        let mut generator = $settings.into_generator();
+        $(generator.subschema_for::<$type>();)*
+        generator.take_definitions(true)
+    }};
+}
+
+/// The types that the endpoints for users accept and return. Types that these contain need no entry.
+fn schemas() -> Map<String, Value> {
+    let settings = SchemaSettings::draft2020_12().with(|settings| {
+        settings.definitions_path = "/components/schemas".into();
+        settings.meta_schema = None;
+    });
+    let requests = definitions!(
+        settings.clone().for_deserialize(),
+        [
+            AddDeployment,
+            ChangeSource,
+            DeleteSnapshotQuery,
+            SnapshotChange,
+            ScheduleChange,
+            ScheduleQuery,
+            HoldRequest,
+            ExpectedPurges,
+            GroomRequest,
+            CheckQuery,
+            CheckRequest,
+            VerificationRequest,
+            Page,
+            NamespacesRequest,
+            PlanRequest,
+            RestoreRequest,
+            RestoreOrder,
+            QueryRequest,
+            DefinitionsRequest,
+            ScanRequest,
+            ChangesRequest,
+            VersionsRequest,
+            DiffRequest,
+            RewindRequest,
+            Acknowledge,
+            CreateKey,
+        ]
+    );
+    let mut schemas = definitions!(
+        settings.for_serialize(),
+        [
+            Status,
+            Overview,
+            Namespaces,
+            DeploymentView,
+            SourceChanged,
+            Rewrapped,
+            Timeline,
+            SnapshotView,
+            ScheduleView,
+            HoldsView,
+            GroomView,
+            CheckStatus,
+            CheckView,
+            RestorePlanView,
+            RestoreView,
+            PastLine,
+            AlertView,
+            ChannelTest,
+            ClusterView,
+            Diagnosis,
+            NodeReport,
+            CallerView,
+            KeyView,
+            CreatedKey,
+            AuditView,
+            Accepted,
+            Refusal,
+        ]
+    );
+    for (name, request) in requests {
+        match schemas.get_mut(&name) {
+            // Fields that answers always have may be optional in requests.
+            Some(answer) if request["required"].is_array() => answer["required"] = request["required"].clone(),
+            Some(_) => {}
+            None => _ = schemas.insert(name, request),
+        }
+    }
+    schemas.values_mut().for_each(unwrap_lines);
+    schemas
+}
+
+/// Joins the lines of each description, since doc comments are wrapped.
+fn unwrap_lines(schema: &mut Value) {
+    match schema {
+        Value::Object(fields) => {
+            if let Some(Value::String(text)) = fields.get_mut("description") {
+                *text = text.replace('\n', " ");
+            }
+            fields.values_mut().for_each(unwrap_lines);
+        }
+        Value::Array(items) => items.iter_mut().for_each(unwrap_lines),
+        _ => {}
+    }
+}
+
+#[test]
+fn the_openapi_document_has_the_schemas_of_all_types() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/openapi.json");
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|_| "{}".to_owned());
+    let mut document: Value = serde_json::from_str(&text).unwrap();
+    let schemas = Value::Object(schemas());
+    if std::env::var_os("HEADWATER_DOCS").is_some_and(|mode| mode == "write") {
+        if document["components"].is_null() {
+            document["components"] = json!({});
+        }
+        document["components"]["schemas"] = schemas.clone();
+        std::fs::write(&path, serde_json::to_string_pretty(&document).unwrap() + "\n").unwrap();
+    }
+    let is_current = document["components"]["schemas"] == schemas;
+    assert!(
+        is_current,
+        "docs/openapi.json is out of date; `cargo xtask api` writes it"
+    );
+}

@@ -1,0 +1,124 @@
+//! Generates the parts of the documentation that describe the endpoints. The tests here fail if a page is out of date;
+//! `cargo xtask api` writes it.
+
+mod openapi;
+mod types;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use headwater_model::KeyRole;
+use serde_json::Value;
+
+use crate::api::endpoints;
+use crate::endpoint::{Content, Endpoint};
+use crate::permissions::Permission;
+
+fn page(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name)
+}
+
+/// Fails unless a page is `wanted`, or writes it if `HEADWATER_DOCS` is `write`.
+fn require(name: &str, wanted: &str) {
+    if std::env::var_os("HEADWATER_DOCS").is_some_and(|mode| mode == "write") {
+        std::fs::write(page(name), wanted).unwrap();
+    }
+    let present = std::fs::read_to_string(page(name)).unwrap_or_default();
+    assert!(
+        present == wanted,
+        "docs/{name} is out of date; `cargo xtask api` writes it"
+    );
+}
+
+/// Fails unless a page has `wanted` between its two markers, or writes it there.
+fn require_section(name: &str, section: &str, wanted: &str) {
+    let begin = format!("<!-- {section}: written by `cargo xtask api` -->\n");
+    let end = format!("<!-- end of {section} -->");
+    let present = std::fs::read_to_string(page(name)).unwrap();
+    let (before, rest) = present.split_once(&begin).expect("no marker");
+    let (_, after) = rest.split_once(&end).expect("no second marker");
+    require(name, &format!("{before}{begin}\n{wanted}\n{end}{after}"));
+}
+
+/// Sorts the fields of all objects. Whether `serde_json` keeps their order depends on the packages that are built together.
+fn sorted(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let fields: BTreeMap<String, Value> = fields.into_iter().map(|(name, of)| (name, sorted(of))).collect();
+            Value::Object(fields.into_iter().collect())
+        }
+        Value::Array(items) => items.into_iter().map(sorted).collect(),
+        other => other,
+    }
+}
+
+fn request(endpoint: &Endpoint) -> String {
+    format!("`{} {}`", endpoint.method, endpoint.path)
+}
+
+/// Endpoints for users and their programs. Those for agents are left out because they may change with the agents, and `/` because
+/// it is for browsers.
+fn public_endpoints() -> Vec<Endpoint> {
+    let mut endpoints = endpoints();
+    endpoints.retain(|endpoint| endpoint.right != Some(Permission::Ship) && endpoint.path != "/");
+    endpoints
+}
+
+#[test]
+fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
+    let roles = KeyRole::ALL.map(|role| role.text()).join(" | ");
+    let mut text = format!("| request | {roles} |\n|---|---|---|---|---|---|\n");
+    let mut without_key = String::new();
+    for endpoint in endpoints() {
+        match endpoint.right {
+            Some(right) => {
+                let cells = KeyRole::ALL.map(|role| if right.is_of(role) { "yes" } else { "-" });
+                text += &format!("| {} | {} |\n", request(&endpoint), cells.join(" | "));
+            }
+            None => without_key += &format!("- {}\n", request(&endpoint)),
+        }
+    }
+    let text = format!("{text}\nThese need no key:\n\n{without_key}");
+    require_section("ACCESS.md", "endpoints", &text);
+}
+
+#[test]
+fn the_page_about_the_api_shows_every_endpoint() {
+    let mut text = "| request | takes | answers with | |\n|---|---|---|---|\n".to_owned();
+    for endpoint in public_endpoints() {
+        let (takes, answers) = (content(endpoint.input), content(endpoint.output));
+        text += &format!(
+            "| {} | {takes} | {answers} | {} |\n",
+            request(&endpoint),
+            endpoint.summary
+        );
+    }
+    require_section("API.md", "endpoints", &text);
+}
+
+fn content(content: Content) -> String {
+    match content {
+        Content::Nothing => "-".to_owned(),
+        Content::Json(name) => types::text(&openapi::schema(name)),
+        Content::Query(name) => {
+            let schema = openapi::component(name);
+            let names = schema["properties"]
+                .as_object()
+                .into_iter()
+                .flat_map(|fields| fields.keys());
+            names.map(|name| format!("`?{name}=`")).collect::<Vec<_>>().join(" ")
+        }
+        Content::Bytes(media_type) => format!("`{media_type}`"),
+    }
+}
+
+#[test]
+fn the_page_about_the_api_shows_every_type() {
+    require_section("API.md", "types", &types::page());
+}
+
+#[test]
+fn the_openapi_document_shows_every_endpoint() {
+    let document = serde_json::to_string_pretty(&sorted(openapi::document())).unwrap();
+    require("openapi.json", &(document + "\n"));
+}
