@@ -233,7 +233,7 @@ impl LiveStatus {
     }
 
     /// Asks the agent for documents by `{_id: …}`; returns the number of the request.
-    pub fn request(&self, collection: CollectionUuid, ids: Vec<String>) -> u64 {
+    pub fn request(&self, collection: CollectionUuid, ids: Vec<String>, at: Option<Optime>) -> u64 {
         let mut inner = self.lock();
         inner.next_request += 1;
         let request = inner.next_request;
@@ -243,6 +243,7 @@ impl LiveStatus {
                 request,
                 collection,
                 ids,
+                at,
             },
         );
         request
@@ -334,7 +335,7 @@ mod tests {
     fn a_fetch_is_over_when_every_request_has_its_last_piece() {
         let board = LiveStatus::default();
         let uuid = CollectionUuid([1; 16]);
-        let (a, b) = (board.request(uuid, vec![]), board.request(uuid, vec![]));
+        let (a, b) = (board.request(uuid, vec![], None), board.request(uuid, vec![], None));
         assert!(board.answer(a, fetched(5), true));
         assert!(board.answer(a, fetched(5), false));
         assert!(
@@ -352,7 +353,7 @@ mod tests {
     fn an_answer_to_a_former_owner_is_none_for_its_successor() {
         let (former, present) = (LiveStatus::of(Epoch(5)), LiveStatus::of(Epoch(6)));
         let uuid = CollectionUuid([1; 16]);
-        let (theirs, ours) = (former.request(uuid, vec![]), present.request(uuid, vec![]));
+        let (theirs, ours) = (former.request(uuid, vec![], None), present.request(uuid, vec![], None));
         assert_ne!(theirs, ours);
         assert!(present.answer(theirs, fetched(5), false));
         assert!(matches!(present.take_arrived(), (pieces, false) if pieces.is_empty()));
@@ -372,7 +373,7 @@ mod tests {
     #[test]
     fn pieces_wait_at_the_agent_while_the_head_has_enough_to_take_in() {
         let board = LiveStatus::default();
-        let request = board.request(CollectionUuid([1; 16]), vec![]);
+        let request = board.request(CollectionUuid([1; 16]), vec![], None);
         assert!(board.answer(request, fetched(FETCHED_WAITING_BYTES), true));
         assert!(!board.answer(request, fetched(5), false));
         assert_eq!(board.take_arrived().0.len(), 1);

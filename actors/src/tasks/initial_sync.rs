@@ -30,12 +30,21 @@ pub struct SyncWork {
     merge: Option<InitialSyncMerge>,
     head: Option<HeadStore>,
     asked: Option<Asked>,
+    /// How often doubtful documents were requested.
+    doubtful_rounds: u32,
 }
 
 /// The state of the requests for missing documents.
 struct Asked {
     observed: Optime,
     has_arrived: bool,
+}
+
+impl Asked {
+    const NOTHING_YET: Asked = Asked {
+        observed: Optime::ZERO,
+        has_arrived: false,
+    };
 }
 
 impl SyncWork {
@@ -62,6 +71,7 @@ impl SyncWork {
             merge: None,
             head,
             asked: None,
+            doubtful_rounds: 0,
         })
     }
 
@@ -139,18 +149,18 @@ impl SyncWork {
     }
 
     /// Applies the oplog up to the stop optime, compacts every collection to one layer, and requests the documents that
-    /// were changed but never scanned.
+    /// were changed but never scanned, or whose fields may be out of order.
     async fn apply_oplog(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
         let stop = record
             .sync_stop
             .ok_or_else(|| Fault::Blocked("the stop optime is not known; resync".into()))?;
+        self.head.as_mut().ok_or_else(no_head)?.head.scanned_until(stop);
         if !self.apply_until(stop).await? {
             return Ok(NextStep::Idle);
         }
         self.require_dropped().await?;
-        let head = self.head.as_mut().ok_or_else(no_head)?;
-        let missing = head.compact_all().await?;
-        self.ask_for(missing);
+        self.ask_for_documents().await?;
+        self.asked = Some(Asked::NOTHING_YET);
         self.advance(record, Phase::FetchingMissing).await?;
         Ok(NextStep::Again)
     }
@@ -167,28 +177,55 @@ impl SyncWork {
         }
     }
 
-    fn ask_for(&mut self, missing: Vec<MissingDocument>) {
-        let mut by_collection: BTreeMap<CollectionUuid, Vec<String>> = BTreeMap::new();
-        for m in &missing {
-            if let Some(id) = &m.id {
-                by_collection.entry(m.collection).or_default().push(hex::encode(id));
-            }
+    /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
+    async fn ask_for_documents(&mut self) -> Result<bool, Fault> {
+        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let missing = head.compact_all().await?;
+        let mut doubtful = head.head.take_doubtful();
+        // A copy as of the head's own position needs no replay, however busy its document is. But it may contain a prepared
+        // transaction whose commit entry comes later.
+        let position = head.head.applied();
+        let at = (head.head.source_reads_the_past() && head.head.replay_from() == position).then_some(position);
+        let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
+        if gives_up || head.head.has_unlisted_doubts() {
+            tracing::warn!(
+                "initial sync: some documents changed too often to be read again, and may have their fields in another order \
+                 than at the source; `headwater verify source --full` finds them"
+            );
         }
-        for (collection, ids) in by_collection {
-            for batch in batches(ids) {
-                self.set.live_status.request(collection, batch);
-            }
+        if gives_up {
+            doubtful.clear();
         }
         if !missing.is_empty() {
             tracing::info!(
                 documents = missing.len(),
                 "asking the source for documents the scan missed"
             );
+            self.request(&missing, None);
         }
-        self.asked = Some(Asked {
-            observed: Optime::ZERO,
-            has_arrived: false,
-        });
+        if !doubtful.is_empty() {
+            tracing::info!(
+                documents = doubtful.len(),
+                "reading documents again whose fields may be out of order"
+            );
+            self.doubtful_rounds += 1;
+            self.request(&doubtful, at);
+        }
+        Ok(!missing.is_empty() || !doubtful.is_empty())
+    }
+
+    fn request(&self, documents: &[MissingDocument], at: Option<Optime>) {
+        let mut by_collection: BTreeMap<CollectionUuid, Vec<String>> = BTreeMap::new();
+        for m in documents {
+            if let Some(id) = &m.id {
+                by_collection.entry(m.collection).or_default().push(hex::encode(id));
+            }
+        }
+        for (collection, ids) in by_collection {
+            for batch in batches(ids) {
+                self.set.live_status.request(collection, batch, at);
+            }
+        }
     }
 
     async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
@@ -224,7 +261,9 @@ impl SyncWork {
             for fetched in arrived {
                 asked.observed = asked.observed.max(fetched.observed);
                 for document in fetched.documents {
-                    head.head.put_document(fetched.collection, document).await?;
+                    head.head
+                        .put_document(fetched.collection, document, fetched.observed)
+                        .await?;
                     head.flush_if_needed().await?;
                 }
             }
@@ -258,15 +297,13 @@ impl SyncWork {
         if !self.apply_until(from).await? {
             return Ok(NextStep::Idle);
         }
-        let head = self.head.as_mut().ok_or_else(no_head)?;
-        let left = head.compact_all().await?;
-        if !left.is_empty() {
-            // A change after the fetch found no document, so more documents were missing than were requested.
-            self.ask_for(left);
+        if self.ask_for_documents().await? {
+            // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
+            self.asked = Some(Asked::NOTHING_YET);
             self.advance(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
         }
-        validate_head(&head.head).await?;
+        validate_head(&self.head.as_ref().ok_or_else(no_head)?.head).await?;
         let command = Command::SetConsistentFrom {
             set: self.set.id.clone(),
             incarnation: self.incarnation,

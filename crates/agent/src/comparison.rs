@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use bson::raw::cstr;
-use bson::{RawDocumentBuf, Timestamp, rawdoc};
+use bson::{RawDocumentBuf, rawdoc};
 use headwater_model::{CollectionUuid, Optime, Ts, limits};
 use headwater_oplog::raw::{self, BsonFault, Writer};
 use headwater_protocol::agent::CollectionMeta;
@@ -257,10 +257,7 @@ fn summary(document: &[u8], fingerprint: u64) -> Result<Vec<u8>, BsonFault> {
 
 /// The command for a read.
 fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceError> {
-    let concern = match at {
-        Some(at) => rawdoc! { "level": "snapshot", "atClusterTime": Timestamp::from(at) },
-        None => rawdoc! { "level": "majority" },
-    };
+    let concern = documents::read_concern(at);
     // One document more than the limit shows the service that the range is too large.
     let limit = limits::COMPARED_RANGE_MAX_DOCUMENTS as i64 + 1;
     let mut command = rawdoc! {
@@ -327,7 +324,7 @@ mod tests {
         let concern = command.get_document("readConcern").unwrap();
         assert_eq!(
             concern.get_timestamp("atClusterTime").unwrap(),
-            Timestamp { time: 8, increment: 1 }
+            bson::Timestamp { time: 8, increment: 1 }
         );
         let whole = find(&read(Layout::Indexed, None, None), None).unwrap();
         assert!(whole.get("min").unwrap().is_none());

@@ -1,7 +1,7 @@
 //! Documents that the service requests, for an initial sync or for a comparison.
 
-use bson::{RawArrayBuf, RawDocument};
-use headwater_model::{CollectionUuid, Optime};
+use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, Timestamp, rawdoc};
+use headwater_model::{CollectionUuid, Optime, Ts};
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::DocumentsHeader;
 
@@ -32,6 +32,14 @@ pub(crate) async fn send(
     let frame = frame.map_err(|e| StreamError::Reopen(format!("documents cannot be framed: {e}")))?;
     ctx.service.documents(&ctx.set, frame).await?;
     Ok(())
+}
+
+/// The read concern for documents as of a cluster time, or else as a majority has them.
+pub(crate) fn read_concern(at: Option<Ts>) -> RawDocumentBuf {
+    match at {
+        Some(at) => rawdoc! { "level": "snapshot", "atClusterTime": Timestamp::from(at) },
+        None => rawdoc! { "level": "majority" },
+    }
 }
 
 /// The requested `_id` values, which come as hexadecimal BSON documents.

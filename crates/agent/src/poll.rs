@@ -168,12 +168,12 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
 }
 
 /// Reads the documents of one request and sends them, in as many frames as they need.
-async fn answer(ctx: &StreamContext, request: FetchRequest) -> Result<(), StreamError> {
+async fn answer(ctx: &StreamContext, mut request: FetchRequest) -> Result<(), StreamError> {
     // The head may be ahead of a lagging server. Documents that this server does not have yet must not count as missing.
     let (node, _) = ctx.source.level(ctx.status.floor()).await?;
     let before = node.newest(ReadConcern::Local).await?;
     let rest = match listing::database_of(&node, request.collection).await? {
-        Some(db) => match ship_all_but_last(ctx, &node, &db, &request).await {
+        Some(db) => match ship_as_exactly_as_possible(ctx, &node, &db, &mut request).await {
             Ok(rest) => rest,
             Err(Stop::Gone) => None,
             Err(Stop::End(end)) => return Err(end),
@@ -181,6 +181,8 @@ async fn answer(ctx: &StreamContext, request: FetchRequest) -> Result<(), Stream
         None => None,
     };
     if rest.is_none() {
+        // The head must pass the drop.
+        request.at = None;
         // A server shows a drop before a majority has committed it, so it may be rolled back.
         begin::stayed(&node, before).await?;
         tracing::info!(collection = %request.collection, "the service requested documents of a collection that no longer exists");
@@ -205,6 +207,22 @@ impl From<SourceError> for Stop {
             Stop::End(error.into())
         }
     }
+}
+
+/// Reads the present documents if the source no longer has the requested position, or has no snapshot reads of the collection.
+async fn ship_as_exactly_as_possible(
+    ctx: &StreamContext,
+    node: &Member,
+    db: &str,
+    request: &mut FetchRequest,
+) -> Result<Option<ClosedSlice>, Stop> {
+    if request.at.is_some() {
+        if let Ok(rest) = ship_all_but_last(ctx, node, db, request).await {
+            return Ok(rest);
+        }
+        request.at = None;
+    }
+    ship_all_but_last(ctx, node, db, request).await
 }
 
 /// Sends frames as they fill, and returns the rest for the last one.
@@ -249,7 +267,10 @@ async fn ship(
     slice: ClosedSlice,
     more: bool,
 ) -> Result<(), StreamError> {
-    let observed = node.newest(ReadConcern::Majority).await?;
+    let observed = match request.at {
+        Some(at) => at,
+        None => node.newest(ReadConcern::Majority).await?,
+    };
     documents::send(ctx, (request.request, request.collection), observed, slice, more).await
 }
 
@@ -260,6 +281,6 @@ fn find(request: &FetchRequest) -> Result<RawDocumentBuf, String> {
         "filter": { "_id": { "$in": documents::ids(&request.ids)? } },
         // Ids are compared as the head does it, whatever collation the collection has.
         "collation": { "locale": "simple" },
-        "readConcern": { "level": "majority" },
+        "readConcern": documents::read_concern(request.at.map(|at| at.ts)),
     })
 }

@@ -1,6 +1,7 @@
 //! The head itself: its collections, the interpreter of oplog entries, and the last entry applied.
 
 mod count;
+mod doubts;
 mod effects;
 mod jobs;
 mod repairs;
@@ -36,6 +37,7 @@ use crate::repair::Corrections;
 use crate::scan::{self, Digest, Scan};
 use crate::stack;
 
+use doubts::Doubts;
 use unknown::UnknownCollections;
 
 pub use count::Count;
@@ -79,6 +81,8 @@ pub struct Head {
     unknown: UnknownCollections,
     /// See [`Head::take_unknown_options`].
     unknown_options: BTreeSet<String>,
+    /// See [`Head::take_doubtful`].
+    doubts: Doubts,
     /// The repair that follows the entries; see [`Head::begin_repair`].
     repair: Weak<Mutex<Corrections>>,
     /// The effects of the current entry. The vector is kept to reuse its allocation.
@@ -116,6 +120,7 @@ impl Head {
             broken: false,
             unknown: UnknownCollections::default(),
             unknown_options: BTreeSet::new(),
+            doubts: Doubts::default(),
             repair: Weak::new(),
             effects: Vec::new(),
         })
@@ -372,12 +377,17 @@ impl Head {
         scan::document(&self.blocks, self.known(uuid)?, key).await
     }
 
-    /// Stores a missing document that was fetched from the source. Returns whether it was needed.
+    /// Stores a missing or doubtful document that was fetched from the source. Returns whether it was needed.
     ///
     /// Newer oplog entries win: changes since the compaction that reported it missing are applied to it, and a later
-    /// document or delete replaces it. The head is consistent once it has applied the position at which the document
-    /// was read. If the collection was dropped, there is nothing to do.
-    pub async fn put_document(&mut self, uuid: CollectionUuid, doc: Bytes) -> Result<bool, HeadError> {
+    /// document or delete replaces it. The head is consistent once it has applied `observed`, the last entry that the
+    /// document may contain. If the collection was dropped, there is nothing to do.
+    pub async fn put_document(
+        &mut self,
+        uuid: CollectionUuid,
+        doc: Bytes,
+        observed: Optime,
+    ) -> Result<bool, HeadError> {
         let unusable = |fault: headwater_oplog::raw::BsonFault| HeadError::Document {
             collection: uuid,
             detail: fault.to_string(),
@@ -387,9 +397,11 @@ impl Head {
             return Ok(false);
         };
         let pending = match scan::known(&self.blocks, collection, &key).await? {
+            Some(Record::Document { .. }) if self.doubts.settle(uuid, &key) => None,
             Some(Record::Document { .. } | Record::Deleted) => return Ok(false),
             pending => pending,
         };
+        self.doubts.fetched(uuid, key.clone(), observed);
         let mut record = Record::Document {
             doc,
             place: collection.take_place(),

@@ -141,6 +141,11 @@ pub const COMPACT_CHEAP_FACTOR: u64 = 4;
 
 /// Messages that wait for one actor before senders have to wait.
 pub const MAILBOX_CAPACITY: usize = 64;
+/// Documents that an initial sync reads again because their fields may be out of order. Their keys take about 200 MB.
+pub const DOUBTFUL_DOCUMENTS_MAX: usize = 1_000_000;
+/// How often an initial sync reads them again. One or two reads settle them, unless the source has no snapshot reads and
+/// changes a document during every read; that must not keep the backup from starting.
+pub const DOUBTFUL_ROUNDS_MAX: u32 = 5;
 /// Ids of missing documents in one request to an agent.
 pub const FETCH_BATCH: usize = 1000;
 /// Bytes of ids in such a request, in hexadecimal; a single longer id is a request of its own.

@@ -479,6 +479,9 @@ pub struct FetchRequest {
     pub collection: CollectionUuid,
     /// Hexadecimal of BSON documents `{_id: …}`.
     pub ids: Vec<String>,
+    /// The position at which the documents are read if the source can. The answer then has it as `observed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Optime>,
 }
 
 /// The reason for every answer whose status is not 2xx.

@@ -95,6 +95,7 @@ impl Head {
                 mut change,
             } => {
                 if let Some(collection) = self.collections.get_mut(&uuid) {
+                    self.doubts.follow(at, uuid, &key, &change, self.interpreter.source());
                     change.place = if change.upsert.is_some() {
                         collection.take_place()
                     } else {

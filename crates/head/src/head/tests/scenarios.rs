@@ -333,7 +333,7 @@ fn a_missing_document_is_reported_by_the_compaction_and_added_below_later_change
     for (id, put) in [(1, true), (2, true), (3, false), (4, false)] {
         let fetched = raw(&doc! { "_id": id, "u": "fetched", "f": 1 });
         assert_eq!(
-            block_on(fixture.head.put_document(uuid(1), fetched)).unwrap(),
+            block_on(fixture.head.put_document(uuid(1), fetched, Optime::ZERO)).unwrap(),
             put,
             "{id}"
         );
@@ -347,7 +347,12 @@ fn a_missing_document_is_reported_by_the_compaction_and_added_below_later_change
     assert_eq!(fixture.get(4), None);
     assert!(fixture.compact_fully().is_empty());
     assert!(
-        !block_on(fixture.head.put_document(uuid(8), raw(&doc! { "_id": 1 }))).unwrap(),
+        !block_on(
+            fixture
+                .head
+                .put_document(uuid(8), raw(&doc! { "_id": 1 }), Optime::ZERO)
+        )
+        .unwrap(),
         "a dropped collection"
     );
 }
@@ -494,7 +499,11 @@ fn every_job_and_every_reading_may_move_between_threads() {
     may_move(fixture.head.get(uuid(1), &key_of(1)));
     may_move(fixture.head.digest(uuid(1)));
     may_move(fixture.head.scan(uuid(1), None).unwrap().next_batch());
-    may_move(fixture.head.put_document(uuid(1), raw(&doc! { "_id": 1 })));
+    may_move(
+        fixture
+            .head
+            .put_document(uuid(1), raw(&doc! { "_id": 1 }), Optime::ZERO),
+    );
     let image = fixture.image();
     may_move(Head::open(blocks, image));
 }
@@ -572,4 +581,59 @@ fn what_a_scan_read_of_a_capped_collection_comes_into_the_order_of_the_oplog() {
     in_order.sort_by_key(|(_, _, place)| *place);
     let keys: Vec<_> = in_order.into_iter().map(|(key, ..)| key).collect();
     assert_eq!(keys, [1, 2, 3].map(key_of));
+}
+
+#[test]
+fn a_document_that_may_contain_a_replayed_set_is_replaced_in_its_place_until_no_set_overlaps_the_read() {
+    let mut fixture = Fixture::starting(Begin {
+        tail_after: at(1),
+        begin_applying: at(1),
+    });
+    fixture.head.scanned_until(at(7));
+    fixture.apply(
+        "c",
+        Some(1),
+        doc! { "create": "c", "capped": true, "size": 4096 },
+        doc! {},
+    );
+    let set = |fixture: &mut Fixture, id: i32| {
+        fixture.apply("u", Some(1), doc! { "$set": { "s": 1 } }, doc! { "o2": { "_id": id } });
+    };
+    let doubtful =
+        |fixture: &mut Fixture| -> Vec<_> { fixture.head.take_doubtful().into_iter().map(|one| one.key).collect() };
+    fixture.insert(2, "scanned");
+    fixture.insert(1, "scanned");
+    fixture.update(1, "v", "a delta");
+    set(&mut fixture, 2);
+    fixture.update(2, "v", "a delta");
+    assert_eq!(fixture.head.applied(), at(7));
+    assert!(fixture.compact_fully().is_empty());
+    assert_eq!(doubtful(&mut fixture), [key_of(2)]);
+
+    let fetched = |id: i32| raw(&doc! { "_id": id, "s": 1, "v": "fetched" });
+    for (id, is_put) in [(1, false), (2, true), (2, false)] {
+        assert_eq!(
+            block_on(fixture.head.put_document(uuid(1), fetched(id), at(9))).unwrap(),
+            is_put
+        );
+    }
+    set(&mut fixture, 1);
+    set(&mut fixture, 2);
+    assert_eq!(
+        doubtful(&mut fixture),
+        [key_of(2)],
+        "only the fetched copy may contain its entry"
+    );
+
+    assert!(block_on(fixture.head.put_document(uuid(1), fetched(2), at(9))).unwrap());
+    set(&mut fixture, 2);
+    assert_eq!(doubtful(&mut fixture), []);
+    assert_eq!(fixture.get(2), Some(fetched(2)));
+    fixture.compact_fully();
+    let scanned = block_on(fixture.head.scan(uuid(1), None).unwrap().next_batch()).unwrap();
+    let places: Vec<u64> = scanned.iter().map(|(_, _, place)| *place).collect();
+    assert!(
+        places[1] < places[0],
+        "the document with the second key was inserted first: {places:?}"
+    );
 }
