@@ -87,7 +87,11 @@ async fn by_command_or_settings(primary: &Member, command: Option<Document>, mod
         "update": "settings", "updates": [{ "q": { "_id": "balancer" }, "u": set, "upsert": true }],
         "writeConcern": { "w": "majority" },
     };
-    primary.command("config", update).await.map(drop)
+    let reply = primary.command("config", update).await?;
+    match reply.get("writeErrors").or(reply.get("writeConcernError")) {
+        Some(errors) => Err(SourceError::answer(format!("cannot write config.settings: {errors}"))),
+        None => Ok(()),
+    }
 }
 
 /// The mode in the document of `config.settings`. Without a document, the balancer is on.
@@ -95,10 +99,10 @@ fn mode_of(settings: Option<&Document>) -> String {
     let Some(settings) = settings else {
         return FULL.to_owned();
     };
-    if settings.get_bool("stopped").unwrap_or(false) {
-        return OFF.to_owned();
-    }
-    settings.get_str("mode").unwrap_or(FULL).to_owned()
+    let mode = settings.get_str("mode").unwrap_or(FULL);
+    // `autoSplitOnly` moves no chunk, so it need not be stopped. It could not be put back either: 8.0 rejects that value.
+    let is_off = settings.get_bool("stopped").unwrap_or(false) || mode == "autoSplitOnly";
+    if is_off { OFF } else { mode }.to_owned()
 }
 
 #[cfg(test)]
@@ -119,7 +123,7 @@ mod tests {
             ),
             (
                 Some(doc! { "_id": "balancer", "mode": "autoSplitOnly", "stopped": false }),
-                "autoSplitOnly",
+                "off",
             ),
         ] {
             assert_eq!(mode_of(settings.as_ref()), want, "{settings:?}");
