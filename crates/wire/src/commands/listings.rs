@@ -10,7 +10,7 @@ use headwater_query::pipeline::Stage;
 use headwater_query::{Collation, Filter};
 use md5::{Digest, Md5};
 
-use super::Command;
+use super::{Command, status};
 use crate::catalog::{Kind, narrowest};
 use crate::error::Result;
 use crate::run::listed;
@@ -95,7 +95,8 @@ pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf
     })
 }
 
-/// `dbHash`: the MD5 of each collection's documents in the order of its `_id` index, and the MD5 of those.
+/// `dbHash`: the MD5 of each collection's documents in the order of its `_id` index, and the MD5 of those. From 7.0 on,
+/// servers read a capped collection in its natural order.
 pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
     let catalog = &command.server.remote.catalog;
     let chosen = command
@@ -113,7 +114,11 @@ pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
             continue;
         }
         let run = command.run(catalog.collation(name))?;
-        let mut documents = run.read(&name.coll, vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?])?;
+        let order = match entry.is_capped() && status::version(command.server)[0] >= 7 {
+            true => Vec::new(),
+            false => vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?],
+        };
+        let mut documents = run.read(&name.coll, order)?;
         let mut hash = Md5::new();
         while let Some(document) = documents.try_next().await? {
             hash.update(&document);

@@ -8,7 +8,8 @@ use super::Command;
 use crate::error::{Code, Result};
 use crate::server::Server;
 
-fn version(server: &Server) -> [i32; 3] {
+/// The numbers of the source's version.
+pub fn version(server: &Server) -> [i32; 3] {
     let mut parts = server.remote.catalog.version.split(['.', '-']);
     [(); 3].map(|()| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
 }
