@@ -6,7 +6,8 @@
 //! lets one of several writers win. Some services do not honour the condition, so [`super::probe`] tests it when a
 //! store is opened.
 //!
-//! The client itself repeats requests that were throttled, refused for a moment, or interrupted. If the first attempt
+//! The client repeats requests that were throttled or refused for a moment, and this module those that were interrupted.
+//! If the first attempt
 //! of a `put_new` took effect, the repeated one returns `Exists`, as it does when the caller repeats it; existing bytes
 //! are never replaced.
 
@@ -22,6 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
@@ -32,7 +34,7 @@ use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_pref
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
 const CONFLICTS: usize = 5;
-/// Pauses before an interrupted read is repeated.
+/// Pauses before an interrupted request is repeated.
 const PAUSES: [Duration; 3] = [
     Duration::from_millis(50),
     Duration::from_millis(200),
@@ -146,6 +148,26 @@ async fn again<'a, T>(read: impl Fn() -> BoxFuture<'a, Result<T, StoreError>>) -
     read().await
 }
 
+/// Repeats a write whose connection was reset, which the client does only for requests that it takes for idempotent. MinIO
+/// closes a connection without notice after a failed condition, so the next request on it meets that.
+async fn uninterrupted<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<T, Error> {
+    for pause in PAUSES {
+        match write().await {
+            Err(error) if is_interrupted(&error) => tracing::debug!(%error, "writing again"),
+            other => return other,
+        }
+        tokio::time::sleep(pause).await;
+    }
+    write().await
+}
+
+fn is_interrupted(error: &(dyn std::error::Error + 'static)) -> bool {
+    match error.downcast_ref::<HttpError>() {
+        Some(error) => matches!(error.kind(), HttpErrorKind::Interrupted | HttpErrorKind::Unknown),
+        None => error.source().is_some_and(is_interrupted),
+    }
+}
+
 fn failure(key: &str, error: &Error) -> StoreError {
     let message = error.to_string();
     let has = |codes: [&str; 4]| codes.iter().any(|code| message.contains(code));
@@ -207,8 +229,11 @@ impl Objects for BucketObjects {
             };
         }
         for _ in 0..CONFLICTS {
-            let payload = PutPayload::from_bytes(bytes.clone());
-            match self.store.put_opts(&path, payload, PutMode::Create.into()).await {
+            let create = || {
+                self.store
+                    .put_opts(&path, PutPayload::from_bytes(bytes.clone()), PutMode::Create.into())
+            };
+            match uninterrupted(create).await {
                 Ok(_) => return Ok(Put::Created),
                 Err(Error::AlreadyExists { .. }) => {}
                 Err(error) => return Err(failure(key, &error)),
@@ -230,7 +255,7 @@ impl Objects for BucketObjects {
         let path = self.path(key)?;
         let put = match bytes.len() {
             0..=BODY_MAX_BYTES => self.store.put(&path, PutPayload::from_bytes(bytes)).await.map(drop),
-            _ => self.put_in_parts(&path, bytes).await,
+            _ => uninterrupted(|| self.put_in_parts(&path, bytes.clone())).await,
         };
         put.map_err(|e| failure(key, &e))
     }
@@ -251,7 +276,8 @@ impl Objects for BucketObjects {
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        match self.store.delete(&self.path(key)?).await {
+        let path = self.path(key)?;
+        match uninterrupted(|| self.store.delete(&path)).await {
             Err(Error::NotFound { .. }) | Ok(()) => Ok(()),
             Err(error) => Err(failure(key, &error)),
         }
