@@ -61,7 +61,13 @@ for (const device of ["mouse", "keyboard"] as const) {
     await shop.stored();
     await user.signIn(await servers.createKey(`restorer-${device}`, "restorer"));
     await user.follow("shop");
-    await user.follow("Rewind", user.row(`shop.${device}`, "delete"));
+    // A burst may include the writes of applications, so its row offers no rewind.
+    const row = user.row(`shop.${device}`, "delete");
+    await row.waitFor();
+    assert.equal(await row.getByRole("link", { name: "Rewind" }).count(), 0);
+    await user.follow("Restore", row);
+    const [, query] = user.page.url().split("?");
+    await user.open(`deployments/shop/rewind?${query}`);
     await user.next("What");
     await user.next("Where");
     await user.type("Connection string", source.uri);

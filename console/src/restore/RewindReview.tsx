@@ -23,10 +23,9 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
   // Documents that are written while the user reads the plan are not in it, so they are left alone.
   const planned = loading.data?.from?.[0];
   const keep_newer = request.keep_newer ?? (planned && { position: planned });
-  const undo = snapshot && (
+  const before = snapshot && (
     <p>
-      Snapshot <code>{snapshot}</code> has the state before this rewind. A rewind of all kinds of change to that
-      snapshot undoes it, and also what applications have written to the collection since.
+      Snapshot <code>{snapshot}</code> has the state before this rewind. The tab Compare shows what has changed since.
     </p>
   );
 
@@ -34,7 +33,7 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
     return (
       <>
         <Result view={progress} remarks={remarks} />
-        {undo}
+        {before}
       </>
     );
   if (!plan || writesOf(plan) === 0) {
@@ -57,11 +56,11 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
       <Remarks of={[...new Set([...(loading.data?.remark ?? []), ...remarks])]} />
       <SameCommand text={rewindCommand(name, request)} />
       <Notice tone="warning">
-        This changes the live database. A snapshot is taken first, so that the rewind can be undone. Stay on this page
-        until it ends.
+        This changes the live database, and also takes back what applications wrote to these documents. A snapshot is
+        taken first. Stay on this page until the rewind ends.
       </Notice>
       <TypeToConfirm text={request.namespace} />
-      {undo}
+      {before}
       {cancel && <Progress view={progress} onCancel={cancel} />}
     </Form>
   );

@@ -30,7 +30,7 @@ export function RewindTab() {
   return (
     <Wizard
       title="Rewind"
-      about="Undoes a mistake in one collection at the source, and writes only the documents that differ."
+      about="Returns whole documents of one collection at the source to an earlier state. That also takes back what applications wrote to them."
       initial={initial}
       steps={{ When, What, Where, Review: RewindReview }}
     />
@@ -90,7 +90,7 @@ function What({ request, next, back }: Props) {
         label="End of the mistake (optional)"
         name="end"
         defaultValue={end ?? ""}
-        hint="Documents that changed after this point in time are left alone. Without it, ordinary changes since the mistake are undone too."
+        hint="Documents that changed after this point in time are left alone. Ordinary changes up to it are undone with the mistake; without it, all later ones too."
       />
     </Form>
   );

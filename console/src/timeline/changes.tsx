@@ -30,8 +30,8 @@ export function Bursts({ bursts }: { bursts: Burst[] }) {
   const { name } = useDeployment();
   function actions({ before, last, namespace, operation }: Burst) {
     const link = (tab: string) =>
-      deploymentLink(name, tab, { at: positionText(before), to: positionText(last), ns: namespace, only: operation });
-    const canRewind = ["insert", "update", "delete"].includes(operation);
+      deploymentLink(name, tab, { at: positionText(before), to: positionText(last), ns: namespace });
+    // No link leads to a rewind: a burst may include the writes of applications, and it would take those back too.
     return (
       operation !== "create" && (
         <>
@@ -41,8 +41,8 @@ export function Bursts({ bursts }: { bursts: Burst[] }) {
           <a class="button" href={link("compare")}>
             Compare
           </a>
-          <a class="button" href={link(canRewind ? "rewind" : "restore")}>
-            {canRewind ? "Rewind" : "Restore"}
+          <a class="button" href={link("restore")}>
+            Restore
           </a>
         </>
       )

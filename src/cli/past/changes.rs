@@ -90,11 +90,10 @@ impl Changes {
             bursts.push(burst);
         }
         answer.facts.report(format);
-        let is_sharded = source.members(client).await? != [None];
         let mut result = json!(answer.facts);
         result["bursts"] = json!(bursts);
         format.print(&result, |_| {
-            let advice = advice(&source, is_sharded, &bursts).unwrap_or_default();
+            let advice = advice(&source, &bursts).unwrap_or_default();
             format!("{}\n\n{advice}", text(&bursts))
         })
     }
@@ -140,14 +139,16 @@ fn text(bursts: &[Burst]) -> String {
 }
 
 /// The commands for the burst that lost most: the last drop, else the largest deletion or update.
-fn advice(source: &Named, is_sharded: bool, bursts: &[Burst]) -> Option<String> {
+///
+/// None of them writes to the source. A burst may include the writes of applications, and a rewind would take those back too.
+fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
     let losses = bursts
         .iter()
         .filter(|burst| matches!(burst.operation, Operation::Drop | Operation::Delete | Operation::Update));
     let burst = losses.max_by_key(|burst| (burst.operation == Operation::Drop, burst.count))?;
     let (name, ns) = (&source.deployment, quoted(&burst.namespace));
     let (before, last) = (Ts::from(burst.before), Ts::from(burst.last));
-    let mut commands = vec![
+    let commands = [
         ("  look", format!("headwater query {name} {ns} --at {before}")),
         (
             "  compare",
@@ -158,16 +159,6 @@ fn advice(source: &Named, is_sharded: bool, bursts: &[Burst]) -> Option<String> 
             format!("headwater restore {name} --at {before} --ns-include {ns} --to-dir ./dump"),
         ),
     ];
-    if burst.operation.is_of_document() && !is_sharded {
-        let only = if burst.operation == Operation::Delete {
-            "deleted"
-        } else {
-            "updated"
-        };
-        let rewind =
-            format!("headwater rewind {name} --ns {ns} --to {before} --keep-newer {last} --only {only} --to-uri URI");
-        commands.push(("  undo", rewind));
-    }
     Some(format!(
         "For the {} in {ns} after {before}:\n{}",
         operation_name(burst.operation),

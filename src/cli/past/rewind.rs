@@ -27,6 +27,8 @@ const URI: uri::Names = uri::Names {
 };
 
 /// Return a collection at the source to an earlier state.
+///
+/// This takes back every change that --only and --keep-newer do not exclude, those of applications too.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater rewind shop --ns shop.orders --to 15:25 --to-uri mongodb://writer@db1 --dry-run
@@ -156,8 +158,8 @@ impl Rewind {
             let (name, ns, from) = (&self.name, quoted(&self.ns), Ts::from(from));
             lines.push(("snapshot", format!("{snapshot} has the state before")));
             lines.push((
-                "undo",
-                format!("headwater rewind {name} --ns {ns} --to {from} --to-uri URI"),
+                "compare",
+                format!("headwater diff {name} --ns {ns} --from {from} --show"),
             ));
         }
         pairs(&lines)
