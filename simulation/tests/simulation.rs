@@ -264,6 +264,7 @@ fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
 }
 
 #[test]
+#[ignore = "takes a minute, and its seeds are other runs by now"]
 fn seeds_that_found_something_once_stay_clean() {
     none_failed(&all(FOUND.map(|(seed, _)| seed), SWARM));
 }

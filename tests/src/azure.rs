@@ -7,7 +7,7 @@ use anyhow::Result;
 use tokio::process::Command;
 use xtask::azure_double::{self, AzureDouble};
 
-use crate::mongod::free_port;
+use crate::ports::free_port;
 use crate::process::Process;
 use crate::until;
 
@@ -24,7 +24,7 @@ pub struct Azure {
 impl Azure {
     /// Starts the emulator, and installs it first if necessary.
     pub async fn start() -> Result<Azure> {
-        let installed = tokio::task::block_in_place(azure_double::install)?;
+        let installed = azure_double::install()?;
         let port = free_port()?;
         let mut command = installed.command(port);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

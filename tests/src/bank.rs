@@ -21,6 +21,7 @@ pub use truth::Truth;
 
 use crate::environment::TestEnvironment;
 use crate::headwater::Headwater;
+use crate::replica_set::ReplicaSetSpec;
 use crate::sharded::{Cluster, Shared};
 use crate::three_daemons::ThreeDaemons;
 use kills::Kills;
@@ -29,7 +30,6 @@ use observe::Seen;
 use restored::{Restored, instant};
 use shapes::Diary;
 
-const VERSION: &str = "6.0.5";
 const ACCOUNTS_EACH: i64 = 60;
 const CLIENTS: u64 = 4;
 
@@ -69,12 +69,11 @@ pub struct Report {
 pub async fn run(plan: Plan) -> Result<Report> {
     let env = TestEnvironment::new().await?;
     let window = (plan.lasts.as_secs() + 3600).to_string();
-    let parameters = [
-        ("minSnapshotHistoryWindowInSeconds", window.as_str()),
-        // A router that lost its connection leaves transactions open, which block others until the servers abort them.
-        ("transactionLifetimeLimitSeconds", "10"),
-    ];
-    let cluster = Cluster::start_with(&env, VERSION, plan.shards, &parameters).await?;
+    let spec = ReplicaSetSpec::single()
+        .parameter("minSnapshotHistoryWindowInSeconds", window)
+        // A client that lost its connection leaves transactions open, which block others until the servers abort them.
+        .parameter("transactionLifetimeLimitSeconds", 10);
+    let cluster = Cluster::start_with(&env, plan.shards, spec).await?;
     let bank = Bank {
         shards: plan.shards,
         each: ACCOUNTS_EACH,

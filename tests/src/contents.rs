@@ -188,8 +188,11 @@ async fn indexes(database: &Database, collection: &str) -> Result<BTreeMap<Strin
             Some(Bson::Document(inner)) => inner,
             _ => spec,
         };
-        // A name may be invalid UTF-8.
-        let name = spec.get("name").context("an index without a name")?.to_string();
+        let name = match spec.get("name").context("an index without a name")? {
+            Bson::String(name) => name.clone(),
+            // A name may be invalid UTF-8.
+            other => other.to_string(),
+        };
         finished.insert(name, fields(spec));
     }
     Ok(finished)

@@ -37,11 +37,11 @@ pub async fn finds_nothing(headwater: &Headwater, name: &str) -> Result<Value> {
 pub async fn fill(source: &ReplicaSet) -> Result<()> {
     let db = source.client().database(DB);
     let mut clustered = doc! { "create": "clustered" };
-    if source.version() >= "6" {
+    if source.release() >= "6" {
         clustered.insert("clusteredIndex", doc! { "key": { "_id": 1 }, "unique": true });
     }
     let mut series = doc! { "create": "sizes" };
-    if source.version() >= "5" {
+    if source.release() >= "5" {
         series.insert("timeseries", doc! { "timeField": "at", "metaField": "of" });
     }
     for command in [
@@ -152,7 +152,7 @@ pub async fn repair(
     ensure!(code == 0, "{view:#}");
     let count = |view: &Value| view["mended"].as_u64().unwrap_or(0);
     let mut repaired = count(&view);
-    if source.version() < "5" {
+    if source.release() < "5" {
         // Such a server cannot show a document as it was, so one that changes at each look waits for the next comparison.
         repaired += count(&verify(headwater, &name, &[]).await?.1);
     }
@@ -160,7 +160,7 @@ pub async fn repair(
     workload.stop().await?;
     let end = caught_up(headwater, source).await?.to_string();
     let target = env
-        .replica_set(ReplicaSetSpec::single(source.version()).not_replayable())
+        .replica_set(ReplicaSetSpec::single().release(source.release()).not_replayable())
         .await?;
     headwater
         .json(&["restore", &name, "--at", &end, "--to-uri", &target.uri(), "--yes"])
@@ -185,7 +185,7 @@ pub async fn diverged(env: &TestEnvironment, source: &mut ReplicaSet, uri: &str)
 /// The whole drill on a shard of a cluster, after which the cluster still gets checkpoints.
 pub async fn on_a_shard(version: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut cluster = Cluster::start(&env, version, 2).await?;
+    let mut cluster = Cluster::start_with(&env, 2, ReplicaSetSpec::single().release(version)).await?;
     let mut router = cluster.router().await?;
     router.create_database(DB, "sh0").await?;
     router.shard_collection(&format!("{DB}.orders"), "_id").await?;

@@ -6,23 +6,28 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use tempfile::TempDir;
-use xtask::mongod as mongods;
+use xtask::cache::cache_folder;
 
+use crate::daemon_logs;
 use crate::headwater::Headwater;
 use crate::mongod::{Mongod, MongodSpec};
 use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
 
 /// How many tests may run mongods at the same time on a machine, over all processes.
-const SEATS: usize = 3;
+const SEATS: usize = 5;
 
 /// The environment of a test. Create it first, so that it is dropped last: everything that the test starts uses its folder.
+///
+/// When it is dropped, an error or a panic in the log of a daemon or an agent fails the test, unless it was expected.
 ///
 /// Set `HEADWATER_KEEP=1` to keep the folder with all data and logs.
 #[derive(Debug)]
 pub struct TestEnvironment {
     folder: TempDir,
     next: AtomicUsize,
+    expected_errors: Mutex<Vec<&'static str>>,
     _seat: File,
 }
 
@@ -38,8 +43,14 @@ impl TestEnvironment {
         Ok(TestEnvironment {
             folder,
             next: AtomicUsize::new(0),
+            expected_errors: Mutex::default(),
             _seat: seat,
         })
+    }
+
+    /// Permits errors with this text in the logs of daemons and agents.
+    pub fn expect_error(&self, text: &'static str) {
+        self.expected_errors.lock().push(text);
     }
 
     /// Creates an empty subfolder for one purpose.
@@ -62,7 +73,7 @@ impl TestEnvironment {
 
     /// Starts a replica set and waits for its primary.
     pub async fn replica_set(&self, spec: ReplicaSetSpec) -> Result<ReplicaSet> {
-        ReplicaSet::start(self, spec).await
+        ReplicaSet::start(spec, &self.new_folder("set")?).await
     }
 
     /// The `headwater` program, with a subfolder for everything that its processes write.
@@ -71,8 +82,21 @@ impl TestEnvironment {
     }
 }
 
+impl Drop for TestEnvironment {
+    fn drop(&mut self) {
+        let found = daemon_logs::unexpected(self.folder.path(), self.expected_errors.get_mut());
+        let found = found.unwrap_or_else(|error| vec![format!("cannot read the logs: {error:#}")]);
+        // A second panic would abort the process.
+        if std::thread::panicking() {
+            eprintln!("{}", found.join("\n"));
+        } else {
+            assert!(found.is_empty(), "unexpected in the logs:\n{}", found.join("\n"));
+        }
+    }
+}
+
 async fn take_seat() -> Result<File> {
-    let folder = mongods::cache_folder()?.join("seats");
+    let folder = cache_folder()?.join("seats");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
     loop {
         for seat in 0..SEATS {
@@ -82,14 +106,5 @@ async fn take_seat() -> Result<File> {
             }
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// The versions of mongod for tests that run with several: `HEADWATER_MONGOD_VERSIONS`, separated by commas, or the default
-/// ones.
-pub fn versions() -> Vec<String> {
-    match std::env::var("HEADWATER_MONGOD_VERSIONS") {
-        Ok(list) if !list.trim().is_empty() => list.split(',').map(|version| version.trim().to_owned()).collect(),
-        _ => mongods::DEFAULT_VERSIONS.map(str::to_owned).to_vec(),
     }
 }

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use xtask::builds::RELEASES;
 
 pub use site::{Site, Start};
 pub use sums::Sum;
@@ -53,32 +54,32 @@ pub struct Known {
 pub struct Fixture {
     /// The name of its files, without their extensions.
     pub name: String,
+    /// The format that its release writes.
+    pub format: u32,
     archive: PathBuf,
     facts: PathBuf,
 }
 
 impl Fixture {
-    /// A fixture of release 0.1.0, which may not exist yet.
-    pub fn named(name: &str) -> Fixture {
-        let folder = folder();
+    /// A fixture of a format, which may not exist yet.
+    pub fn named(format: u32, name: &str) -> Fixture {
+        let folder = folder(format);
         Fixture {
             name: name.to_owned(),
+            format,
             archive: folder.join(format!("{name}.tar.zst")),
             facts: folder.join(format!("{name}.json")),
         }
     }
 
-    /// All existing fixtures, sorted by name.
-    pub fn all() -> Result<Vec<Fixture>> {
-        let folder = folder();
-        let listed = std::fs::read_dir(&folder).with_context(|| format!("cannot read {}", folder.display()))?;
-        let mut names = Vec::new();
-        for entry in listed {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            names.extend(name.strip_suffix(".tar.zst").map(str::to_owned));
-        }
-        names.sort();
-        Ok(names.iter().map(|name| Fixture::named(name)).collect())
+    /// The fixtures of this name, one of each release.
+    pub fn of_every_release(name: &str) -> impl Iterator<Item = Fixture> {
+        RELEASES.iter().map(move |release| Fixture::named(release.format, name))
+    }
+
+    /// All fixtures of all releases.
+    pub fn all() -> impl Iterator<Item = Fixture> {
+        make::NAMES.into_iter().flat_map(Fixture::of_every_release)
     }
 
     /// Reads its description.
@@ -105,6 +106,6 @@ impl Fixture {
     }
 }
 
-fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1")
+fn folder(format: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/format-{format}"))
 }

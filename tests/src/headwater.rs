@@ -5,14 +5,14 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::certificates::Certificate;
-use crate::mongod::{free_port, log_tail, until_up};
-use crate::process::Process;
+use crate::ports::free_port;
+use crate::process::{Process, log_tail};
 use crate::until;
 
 /// A daemon, an agent, and commands for them. Dropping it kills the processes.
@@ -385,11 +385,7 @@ impl Headwater {
         let log = self.log(role);
         let port = self.port;
         let process = self.daemon()?;
-        until_up(port, || match process.ended()? {
-            None => Ok(()),
-            Some(status) => bail!("it ended at its start with {status}:\n{}", log_tail(&log)),
-        })
-        .await
+        process.until_it_listens(port, &log).await
     }
 }
 

@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::s3;
+
 /// What happens to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
@@ -18,6 +20,8 @@ pub enum Mishap {
     Throttled,
     /// It fails without effect.
     FailedBefore,
+    /// Its connection is reset, without effect.
+    Reset,
     /// It takes effect, and the answer is an error.
     FailedAfter,
     /// It takes effect, and the connection closes without an answer.
@@ -103,20 +107,40 @@ impl HttpFront {
 const THROTTLED: &[u8] = b"HTTP/1.1 503 Slow Down\r\nContent-Length: 76\r\nConnection: close\r\n\r\n<Error><Code>SlowDown</Code><Message>Reduce your rate.</Message></Error>    ";
 const FAILED: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
-/// Translates a line for the emulator of S3. Google's service is nearly the same: the condition has another header, and the
-/// client encodes slashes in paths.
-fn as_amazon_says(line: &str) -> String {
-    if line.ends_with(" HTTP/1.1") {
-        return line.replace("%2F", "/").replace("%2D", "-").replace("%2E", ".");
+/// The head that the server gets, without its last, empty line.
+///
+/// Google's service is nearly S3: the condition has another header, and the client encodes more of a path. So its requests are
+/// translated. A request to S3 that was changed needs a new signature.
+fn forwarded(head: &str, request: &Request, mishap: Mishap) -> String {
+    let is_of_s3 = request.target.starts_with(&format!("/{}", s3::BUCKET));
+    let is_changed = mishap == Mishap::Unconditional || !head.contains("AWS4-");
+    let is_signed_again = is_of_s3 && is_changed;
+    let (mut target, mut signature) = (request.target.clone(), String::new());
+    if is_signed_again {
+        let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+        target = path
+            .replace("%2F", "/")
+            .replace("%2D", "-")
+            .replace("%2E", ".")
+            .replace("%5F", "_")
+            + query;
+        signature = s3::signed(&request.method, &target);
     }
-    match line.to_ascii_lowercase().as_str() {
-        "x-goog-if-generation-match: 0" => "if-none-match: *".to_owned(),
-        _ => line.to_owned(),
+    let mut kept = format!(
+        "{} {target} HTTP/1.1\r\n{signature}Connection: close\r\n",
+        request.method
+    );
+    for (name, value) in head.lines().skip(1).filter_map(|line| line.split_once(':')) {
+        match name.to_ascii_lowercase().as_str() {
+            "connection" => {}
+            "if-none-match" | "x-goog-if-generation-match" if mishap == Mishap::Unconditional => {}
+            "x-goog-if-generation-match" => kept.push_str("if-none-match: *\r\n"),
+            name if is_signed_again && s3::SIGNED_HEADERS.contains(&name) => {}
+            _ => kept.extend([name, ":", value, "\r\n"]),
+        }
     }
+    kept
 }
-
-/// The emulator requires a signature, but does not check it.
-const UNCHECKED_SIGNATURE: &str = "Authorization: AWS4-HMAC-SHA256 Credential=id/20200101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0\r\n";
 
 /// Handles one request. Every answer closes the connection.
 async fn serve(
@@ -158,6 +182,7 @@ async fn serve(
     match mishap {
         Mishap::Throttled => return Ok(client.write_all(THROTTLED).await?),
         Mishap::FailedBefore => return Ok(client.write_all(FAILED).await?),
+        Mishap::Reset => return Ok(client.set_zero_linger()?),
         Mishap::Answered(status, code) => {
             let body = format!("<Error><Code>{code}</Code><Message>as some services say</Message></Error>");
             let length = body.len();
@@ -168,28 +193,9 @@ async fn serve(
         Mishap::Slow => tokio::time::sleep(Duration::from_millis(300)).await,
         _ => {}
     }
-    // Requests of agents have their own key and go to a daemon, so they are left as they are.
-    let is_ours = request.target.starts_with("/agent/");
-    let kept: String = head
-        .lines()
-        .filter(|line| {
-            let line = line.to_ascii_lowercase();
-            let condition = line.starts_with("if-none-match:") || line.starts_with("x-goog-if-generation-match:");
-            let conditional = condition && mishap == Mishap::Unconditional;
-            !line.starts_with("connection:")
-                && (is_ours || !line.starts_with("authorization: bearer"))
-                && !line.is_empty()
-                && !conditional
-        })
-        .map(|line| format!("{}\r\n", as_amazon_says(line)))
-        .collect();
-    let key = match is_ours || head.contains("AWS4-") {
-        true => "",
-        false => UNCHECKED_SIGNATURE,
-    };
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     server
-        .write_all(format!("{kept}{key}Connection: close\r\n\r\n").as_bytes())
+        .write_all((forwarded(&head, &request, mishap) + "\r\n").as_bytes())
         .await?;
     server.write_all(&bytes[head_ends..]).await?;
     let mut answer = Vec::new();

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use tokio::time::Instant;
-use xtask::clients;
+use xtask::tools;
 
 use crate::Headwater;
 use crate::opened::{Opened, output_of};
@@ -32,7 +32,7 @@ pub async fn measure(headwater: &Headwater, source_uri: &str, namespace: &str) -
     );
     let mut totals = Vec::new();
     for (server, uri) in [("mongod", source_uri), ("open", &opened.uri)] {
-        let printed = output_of(clients::pymongo(SCAN)?, &[uri, db, collection]).await?;
+        let printed = output_of(tools::pymongo(SCAN)?, &[uri, db, collection]).await?;
         let [(count, decoded), (bytes, raw)]: [(u64, f64); 2] = serde_json::from_str(&printed)?;
         for (form, seconds) in [("decoded", decoded), ("raw", raw)] {
             println!(

@@ -1,42 +1,61 @@
-//! An emulator of Amazon's S3 on a free port, with one bucket.
+//! MinIO on a free port, with one bucket.
 
-use std::process::Stdio;
+use std::fs::File;
+use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use ring::{digest, hmac};
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use xtask::s3_double;
 
-use crate::mongod::free_port;
+use crate::ports::free_port;
 use crate::process::Process;
 use crate::until;
 
 /// The name of the bucket.
 pub const BUCKET: &str = "backups";
+/// The id of the only key.
+pub const KEY_ID: &str = "tester";
+/// The secret of that key.
+pub const SECRET: &str = "secret-of-minio";
+const REGION: &str = "us-east-1";
 
-/// The emulator. Dropping it kills it and loses its contents.
+/// The server. Dropping it kills it and removes its contents.
 #[derive(Debug)]
 pub struct S3 {
     port: u16,
     _process: Process,
+    _folder: TempDir,
 }
 
 impl S3 {
-    /// Starts the emulator, and installs it first if necessary.
+    /// Starts the server, and installs it first if necessary.
     pub async fn start() -> Result<S3> {
-        let installed = tokio::task::block_in_place(s3_double::install)?;
-        let port = free_port()?;
-        let mut command = installed.command(port);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let double = S3 {
-            port,
-            _process: Process::start("the double of S3", &mut command)?,
-        };
-        until("the double of S3 to make a bucket", || async {
-            Ok(make_bucket(port).await.ok().filter(|made| *made))
+        let (port, folder) = (free_port()?, tempfile::tempdir()?);
+        let log = folder.path().join("minio.log");
+        let mut command = Command::new(xtask::tools::program("minio")?);
+        command
+            .args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")])
+            .arg(folder.path().join("data"))
+            .env("HOME", folder.path())
+            .envs([("MINIO_ROOT_USER", KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET)])
+            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(&log)?);
+        let mut process = Process::start("minio", &mut command)?;
+        process.until_it_listens(port, &log).await?;
+        // It answers with 503 until it has formatted its directory.
+        until("MinIO to create a bucket", || async {
+            Ok(create_bucket(port).await?.then_some(()))
         })
         .await?;
-        Ok(double)
+        Ok(S3 {
+            port,
+            _process: process,
+            _folder: folder,
+        })
     }
 
     /// The port that it listens on.
@@ -50,18 +69,50 @@ impl S3 {
     }
 }
 
-/// The URI of a store below `prefix`, on the emulator or on a proxy at this port.
+/// The URI of a store below `prefix`, on the server or on a proxy at this port.
 pub fn uri(port: u16, prefix: &str) -> String {
-    format!("s3://id:secret@{BUCKET}/{prefix}?endpoint=http://127.0.0.1:{port}&region=us-east-1")
+    format!("s3://{KEY_ID}:{SECRET}@{BUCKET}/{prefix}?endpoint=http://127.0.0.1:{port}&region={REGION}")
 }
 
-async fn make_bucket(port: u16) -> Result<bool> {
+async fn create_bucket(port: u16) -> Result<bool> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let request =
-        format!("PUT /{BUCKET} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let headers = signed("PUT", &format!("/{BUCKET}"));
+    let request = format!("PUT /{BUCKET} HTTP/1.1\r\n{headers}Content-Length: 0\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await?;
-    let status = String::from_utf8_lossy(answer.get(9..12).context("no answer")?).into_owned();
-    Ok(status == "200")
+    Ok(answer.starts_with(b"HTTP/1.1 200"))
+}
+
+/// The headers that [`signed`] returns.
+pub(crate) const SIGNED_HEADERS: [&str; 4] = ["host", "x-amz-content-sha256", "x-amz-date", "authorization"];
+
+/// The header lines that sign a request by AWS Signature Version 4, without its body. `target` is the encoded path and query.
+pub(crate) fn signed(method: &str, target: &str) -> String {
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let scope = format!("{}/{REGION}/s3/aws4_request", &time[..8]);
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let mut query: Vec<&str> = query.split('&').collect();
+    query.sort_unstable();
+    let headers = format!("host:127.0.0.1\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:{time}\n");
+    let names = SIGNED_HEADERS[..3].join(";");
+    let request = format!(
+        "{method}\n{path}\n{}\n{headers}\n{names}\nUNSIGNED-PAYLOAD",
+        query.join("&")
+    );
+    let request = hex::encode(digest::digest(&digest::SHA256, request.as_bytes()));
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request}");
+    let signature = scope
+        .split('/')
+        .chain([text.as_str()])
+        .fold(format!("AWS4{SECRET}").into_bytes(), |key, part| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes())
+                .as_ref()
+                .to_vec()
+        });
+    format!(
+        "{}authorization: AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, SignedHeaders={names}, Signature={}\r\n",
+        headers.replace('\n', "\r\n"),
+        hex::encode(signature)
+    )
 }

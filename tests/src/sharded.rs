@@ -1,23 +1,20 @@
-//! A sharded cluster without mongos: config servers and shards of one member each, joined by internal commands, and a
-//! [`Router`] that does the work of a mongos.
-//!
-//! The commands are those that MongoDB's own servers send to each other. They are not documented; these forms work with
-//! mongod 6.0.5 and 6.0.27.
+//! A sharded cluster: config servers and shards of one member each, and a mongos.
 
-mod ddl;
 mod router;
 mod shared;
-mod table;
 mod transaction;
 
 use anyhow::{Context, Result};
 use bson::doc;
+use futures::future::try_join_all;
 
 pub use router::Router;
+pub(crate) use router::split;
 pub use shared::Shared;
 pub use transaction::Transaction;
 
 use crate::environment::TestEnvironment;
+use crate::mongos::Mongos;
 use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
 
 /// The name of the config servers' replica set.
@@ -26,82 +23,62 @@ pub const CONFIG: &str = "cfg";
 /// A running cluster. Dropping it kills its servers.
 #[derive(Debug)]
 pub struct Cluster {
-    version: String,
-    parameters: Vec<(String, String)>,
+    spec: ReplicaSetSpec,
+    mongos: Option<Mongos>,
     config: ReplicaSet,
     shards: Vec<ReplicaSet>,
 }
 
 impl Cluster {
-    /// Starts config servers and shards without joining them.
-    pub async fn apart(env: &TestEnvironment, version: &str, shards: usize) -> Result<Cluster> {
-        Cluster::apart_with(env, version, shards, &[]).await
+    /// Starts config servers, shards `sh0`, `sh1`, … and a mongos, and joins them. The balancer is off.
+    pub async fn start(env: &TestEnvironment, shards: usize) -> Result<Cluster> {
+        Cluster::start_with(env, shards, ReplicaSetSpec::single()).await
     }
 
-    async fn apart_with(
-        env: &TestEnvironment,
-        version: &str,
-        shards: usize,
-        parameters: &[(&str, &str)],
-    ) -> Result<Cluster> {
-        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        let parameters: Vec<(String, String)> = parameters.iter().map(owned).collect();
-        let config = member(version, CONFIG, "--configsvr", &parameters);
-        let mut cluster = Cluster {
-            version: version.to_owned(),
-            parameters,
-            config: env.replica_set(config).await?,
-            shards: Vec::new(),
-        };
-        for _ in 0..shards {
-            cluster.start_shard(env).await?;
+    /// Like [`Cluster::start`], with these options for every replica set.
+    pub async fn start_with(env: &TestEnvironment, shards: usize, spec: ReplicaSetSpec) -> Result<Cluster> {
+        let mut cluster = Cluster::apart(env, shards, spec).await?;
+        cluster.start_mongos(env).await?;
+        for shard in &cluster.shards {
+            cluster.join(shard).await?;
         }
+        cluster.router().await?.run("admin", doc! { "balancerStop": 1 }).await?;
         Ok(cluster)
     }
 
-    /// Starts config servers and shards `sh0`, `sh1`, …, and joins them. The balancer is off.
-    pub async fn start(env: &TestEnvironment, version: &str, shards: usize) -> Result<Cluster> {
-        Cluster::start_with(env, version, shards, &[]).await
+    /// Starts config servers and shards without joining them, and no mongos.
+    pub async fn apart(env: &TestEnvironment, shards: usize, spec: ReplicaSetSpec) -> Result<Cluster> {
+        let config = env.replica_set(member(&spec, CONFIG, "--configsvr"));
+        let shards = try_join_all((0..shards).map(|number| env.replica_set(shard(&spec, number))));
+        let (config, shards) = tokio::try_join!(config, shards)?;
+        Ok(Cluster {
+            spec,
+            mongos: None,
+            config,
+            shards,
+        })
     }
 
-    /// Like [`Cluster::start`], with `--setParameter`s for every server.
-    pub async fn start_with(
-        env: &TestEnvironment,
-        version: &str,
-        shards: usize,
-        parameters: &[(&str, &str)],
-    ) -> Result<Cluster> {
-        let mut cluster = Cluster::apart_with(env, version, 0, parameters).await?;
-        for _ in 0..shards {
-            cluster.add_shard(env).await?;
-        }
-        let mut router = cluster.router().await?;
-        router.on(CONFIG, "admin", doc! { "_configsvrBalancerStop": 1 }).await?;
-        Ok(cluster)
+    /// Starts a mongos for a cluster that has none.
+    pub async fn start_mongos(&mut self, env: &TestEnvironment) -> Result<()> {
+        self.mongos = Some(Mongos::start(&self.config, &env.new_folder("mongos")?).await?);
+        Ok(())
     }
 
     /// Starts another shard and adds it to the cluster.
     pub async fn add_shard(&mut self, env: &TestEnvironment) -> Result<()> {
-        let name = self.start_shard(env).await?;
-        let host = self
-            .shards
-            .last()
-            .map(|shard| shard.member(0).address())
-            .unwrap_or_default();
-        let host = format!("{name}/{host}");
-        let command = doc! { "_configsvrAddShard": host, "name": &name, "writeConcern": router::majority() };
-        self.router().await?.on(CONFIG, "admin", command).await.map(drop)
-    }
-
-    async fn start_shard(&mut self, env: &TestEnvironment) -> Result<String> {
-        let name = format!("sh{}", self.shards.len());
-        let shard = member(&self.version, &name, "--shardsvr", &self.parameters);
-        let shard = env.replica_set(shard).await?;
+        let shard = env.replica_set(shard(&self.spec, self.shards.len())).await?;
+        self.join(&shard).await?;
         self.shards.push(shard);
-        Ok(name)
+        Ok(())
     }
 
-    /// Shuts every server down cleanly, and restarts it.
+    async fn join(&self, shard: &ReplicaSet) -> Result<()> {
+        let command = doc! { "addShard": format!("{}/{}", shard.name(), shard.member(0).address()) };
+        self.router().await?.run("admin", command).await.map(drop)
+    }
+
+    /// Shuts every mongod down cleanly, and restarts it.
     pub async fn restart(&mut self) -> Result<()> {
         for set in [&mut self.config].into_iter().chain(&mut self.shards) {
             set.restart_member(0).await?;
@@ -109,9 +86,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// The connection string of the config servers.
+    /// The connection string of the mongos; without one, that of the config servers.
     pub fn uri(&self) -> String {
-        self.config.uri()
+        self.mongos.as_ref().map_or_else(|| self.config.uri(), Mongos::uri)
     }
 
     /// The config servers.
@@ -141,20 +118,18 @@ impl Cluster {
 
     /// Creates a router, with its own connections.
     pub async fn router(&self) -> Result<Router> {
-        let mut router = Router::default();
-        for set in [&self.config].into_iter().chain(&self.shards) {
-            let connected = router.connect(set.name(), &set.member(0).address()).await;
-            connected.with_context(|| format!("while connecting to {}", set.name()))?;
-        }
-        Ok(router)
+        let mongos = self.mongos.as_ref().context("the cluster has no mongos")?;
+        Router::connect(mongos, [&self.config].into_iter().chain(&self.shards)).await
     }
 }
 
-fn member(version: &str, name: &str, role: &str, parameters: &[(String, String)]) -> ReplicaSetSpec {
-    let mut spec = ReplicaSetSpec::single(version).not_replayable();
+fn shard(spec: &ReplicaSetSpec, number: usize) -> ReplicaSetSpec {
+    member(spec, &format!("sh{number}"), "--shardsvr")
+}
+
+fn member(spec: &ReplicaSetSpec, name: &str, role: &str) -> ReplicaSetSpec {
+    let mut spec = spec.clone().not_replayable().oplog_mib(256);
     spec.name = name.to_owned();
     spec.mongod.arguments.push(role.to_owned());
-    spec.mongod.oplog_mib = 256;
-    spec.mongod.parameters.extend_from_slice(parameters);
     spec
 }

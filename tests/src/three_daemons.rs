@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::headwater::Headwater;
-use crate::mongod::{free_port, log_tail, until_up};
+use crate::ports::free_port;
 use crate::process::Process;
 use crate::proxy::{Proxy, Rules, Way};
 use crate::until;
@@ -127,11 +127,7 @@ impl ThreeDaemons {
         let log = self.headwater.log(&format!("daemon-{number}"));
         let place = self.daemons.get_mut(number).context("no such daemon")?;
         let process = place.process.as_mut().context("the daemon was not started")?;
-        until_up(place.port, || match process.ended()? {
-            None => Ok(()),
-            Some(status) => bail!("it ended at its start with {status}:\n{}", log_tail(&log)),
-        })
-        .await
+        process.until_it_listens(place.port, &log).await
     }
 
     /// Starts a daemon without waiting, for one that the cluster must refuse.

@@ -52,14 +52,19 @@ pub async fn until_stored(headwater: &Headwater, ts: Ts) -> Result<()> {
 }
 
 /// Restores everything, users included, as of `instant` into a new replica set of one member.
-pub async fn restored(
+pub async fn restored(env: &TestEnvironment, headwater: &Headwater, instant: &str) -> Result<ReplicaSet> {
+    restored_on(env, headwater, &xtask::mongod::default_release(), instant).await
+}
+
+/// Like [`restored`], on this release of MongoDB.
+pub async fn restored_on(
     env: &TestEnvironment,
     headwater: &Headwater,
-    version: &str,
+    release: &str,
     instant: &str,
 ) -> Result<ReplicaSet> {
     let target = env
-        .replica_set(ReplicaSetSpec::single(version).not_replayable())
+        .replica_set(ReplicaSetSpec::single().release(release).not_replayable())
         .await?;
     let uri = target.uri();
     restore_into(headwater, &uri, instant).await?;
@@ -110,7 +115,7 @@ fn require_equal(wanted: &Contents, found: &Contents, what: &str) -> Result<()> 
 pub async fn comes_back(env: &TestEnvironment, headwater: &Headwater, source: &ReplicaSet) -> Result<Ts> {
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
-    let target = restored(env, headwater, source.version(), &end.to_string()).await?;
+    let target = restored_on(env, headwater, source.release(), &end.to_string()).await?;
     compare(source.client(), target.client(), &format!("the end, {end}")).await?;
     Ok(end)
 }
@@ -137,7 +142,7 @@ pub async fn all_come_back(
     instants: &[Ts],
 ) -> Result<()> {
     for instant in instants {
-        let target = restored(env, headwater, source.version(), &instant.to_string()).await?;
+        let target = restored_on(env, headwater, source.release(), &instant.to_string()).await?;
         equals_past(env, source, *instant, target.client()).await?;
     }
     Ok(())

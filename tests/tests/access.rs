@@ -9,12 +9,11 @@ use headwater_tests::verification::until_complete;
 use headwater_tests::{Authority, Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, until};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
 /// The exit code for a refused key.
 const AUTH: i32 = 6;
 
 async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
-    let spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    let spec = ReplicaSetSpec::single().not_replayable();
     let source = env.replica_set(spec).await?;
     fill(&source).await?;
     Ok(source)
@@ -221,7 +220,7 @@ async fn three_daemons_an_agent_and_its_source_talk_by_tls_only() -> Result<()> 
     let both = std::fs::read_to_string(authority.file())? + &std::fs::read_to_string(next.file())?;
     std::fs::write(&believed, both)?;
     // The test's own client connects without TLS, which stays allowed; the agent uses TLS.
-    let mut spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    let mut spec = ReplicaSetSpec::single().not_replayable();
     let ca = authority.file().display().to_string();
     let both = database.both.display().to_string();
     spec.mongod.arguments = [
@@ -360,7 +359,8 @@ async fn uri_with_user(server: &ReplicaSet, password: &str, role: &str) -> Resul
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_are_in_no_log_no_error_and_no_list_of_processes() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let target_spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    env.expect_error("does not accept the login");
+    let target_spec = ReplicaSetSpec::single().not_replayable();
     let (source, target) = (source(&env).await?, env.replica_set(target_spec).await?);
     let mut secrets = Secrets(Vec::new());
     let mut secret = |what, value: String| {

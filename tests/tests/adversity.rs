@@ -17,8 +17,6 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const VERSION: &str = "6.0.5";
-
 /// The first alert that contains `text`.
 fn alert(status: &Value, text: &str) -> Option<String> {
     let alerts = status.get("alerts")?.as_array()?;
@@ -54,9 +52,7 @@ async fn posted(headwater: &Headwater, path: &str, key: &str, declared: usize, b
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_keys_and_hostile_bodies_are_refused_and_the_service_goes_on() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
@@ -117,9 +113,7 @@ async fn wrong_keys_and_hostile_bodies_are_refused_and_the_service_goes_on() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_source_is_reported_and_backed_up_again_when_it_is_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let mut headwater = env.headwater()?;
     headwater.start_daemon().await?;
@@ -161,9 +155,7 @@ async fn an_unreachable_source_is_reported_and_backed_up_again_when_it_is_back()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_no_member_for_a_moment_is_taken_up_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
@@ -219,9 +211,7 @@ impl Drop for SmallDisk {
 async fn a_full_store_is_reported_loses_nothing_and_is_used_again_when_there_is_space() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let disk = SmallDisk::mount(env.new_folder("disk")?, 128)?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 10_000).await?;
     let store = format!("file:{}", disk.path().join("store").display());
     let mut headwater = env.headwater()?.with_env("HEADWATER_STORE_URI", &store);
@@ -263,7 +253,7 @@ async fn a_full_store_is_reported_loses_nothing_and_is_used_again_when_there_is_
     })
     .await?;
     comes_back(&env, &headwater, &source).await?;
-    let old = restored(&env, &headwater, VERSION, &before.to_string()).await?;
+    let old = restored(&env, &headwater, &before.to_string()).await?;
     let names = old.client().list_database_names().await?;
     ensure!(!names.contains(&"more".to_owned()), "{names:?}");
     Ok(())

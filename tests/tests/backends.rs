@@ -11,9 +11,7 @@ async fn a_backup_survives_its_owner(
     store: &str,
     shake: impl AsyncFn() -> Result<()>,
 ) -> Result<ThreeDaemons> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(5).rate(60)).await?;
     workload.reach(200).await?;
     let mut trio = ThreeDaemons::start(env.headwater()?.with_store(store), 3).await?;
@@ -56,7 +54,7 @@ async fn on_s3() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_mongodb_set_that_elects_and_cannot_be_its_own_source() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let backing = ReplicaSetSpec::three("6.0.5").not_replayable();
+    let backing = ReplicaSetSpec::three().not_replayable();
     let backing = env
         .replica_set(ReplicaSetSpec {
             name: "backing".to_owned(),
@@ -97,9 +95,8 @@ async fn refuses_its_old_store(headwater: &mut Headwater, why: &str) -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_are_moved_under_load_and_the_old_ones_are_not_used_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    env.expect_error("the store is no longer in use");
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(8).rate(60)).await?;
     workload.reach(200).await?;
     let folder = |name: &str| Ok::<_, anyhow::Error>(format!("file:{}", env.new_folder(name)?.display()));

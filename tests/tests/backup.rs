@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bson::doc;
-use headwater_tests::verification::{compare, instants_come_back, restored, until_complete, until_stored};
-use headwater_tests::{Headwater, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, versions};
+use headwater_tests::verification::{compare, instants_come_back, restored_on, until_complete, until_stored};
+use headwater_tests::{Headwater, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
+use xtask::mongod::default_release;
 
 /// Writes of every kind continue during the whole initial sync and afterwards. Restores are compared with the source at its
 /// end, and with a model that a real mongod replayed at earlier instants.
-async fn a_busy_set_comes_back(version: &str, seed: u64, mishaps: bool) -> Result<()> {
+async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single(version)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single().release(release)).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(150)).await?;
     workload.reach(600).await?;
     let mut headwater = env.headwater()?;
@@ -43,7 +44,7 @@ async fn a_busy_set_comes_back(version: &str, seed: u64, mishaps: bool) -> Resul
     workload.stop().await?;
     let end = source.mark("end").await?;
     until_stored(&headwater, end).await?;
-    let target = restored(&env, &headwater, version, &end.to_string()).await?;
+    let target = restored_on(&env, &headwater, release, &end.to_string()).await?;
     compare(source.client(), target.client(), "the end").await?;
     instants_come_back(&env, &headwater, &source, &mut random, if mishaps { 4 } else { 10 }).await
 }
@@ -61,23 +62,41 @@ async fn mishap(headwater: &mut Headwater, random: &mut StdRng) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_set_written_to_all_the_time_comes_back_at_its_end_and_at_random_instants() -> Result<()> {
-    for (n, version) in versions().iter().enumerate() {
-        a_busy_set_comes_back(version, 11 + n as u64, false).await?;
-    }
-    Ok(())
+    a_busy_set_comes_back(&default_release(), 11, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn a_busy_set_of_5_0_comes_back() -> Result<()> {
+    a_busy_set_comes_back("5.0", 12, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_set_of_6_0_comes_back() -> Result<()> {
+    a_busy_set_comes_back("6.0", 13, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn a_busy_set_of_7_0_comes_back() -> Result<()> {
+    a_busy_set_comes_back("7.0", 14, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn a_busy_set_of_8_3_comes_back() -> Result<()> {
+    a_busy_set_comes_back("8.3", 15, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn daemon_and_agent_killed_at_random_moments_lose_nothing() -> Result<()> {
-    a_busy_set_comes_back("6.0.5", 42, true).await
+    a_busy_set_comes_back(&default_release(), 42, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_outside_of_the_restorable_range_is_refused_and_the_nearest_is_named() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     source
         .client()
         .database("shop")
@@ -102,7 +121,8 @@ async fn an_instant_outside_of_the_restorable_range_is_refused_and_the_nearest_i
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_a_replica_set_is_refused_with_a_reason() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let alone = env.mongod(MongodSpec::new("6.0.5")).await?;
+    env.expect_error("is a standalone server");
+    let alone = env.mongod(MongodSpec::default()).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&alone.uri(), "default").await?;
     let refused = |status: &Value| {

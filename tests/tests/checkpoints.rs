@@ -8,10 +8,8 @@ use headwater_tests::bank::observe::{ask, outcome, until_complete};
 use headwater_tests::bank::{self, Bank, NS, Plan, add};
 use headwater_tests::sharded::CONFIG;
 use headwater_tests::until::{PATIENCE, until};
-use headwater_tests::{Cluster, Headwater, Router, TestEnvironment, Transaction};
+use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, Router, TestEnvironment, Transaction};
 use tokio::time::Instant;
-
-const VERSION: &str = "6.0.5";
 
 async fn protected(env: &TestEnvironment, cluster: &Cluster, more: &[&str]) -> Result<Headwater> {
     let mut headwater = env.headwater()?;
@@ -59,12 +57,10 @@ async fn sealed(headwater: &Headwater) -> Result<serde_json::Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_after_kills() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
+    let cluster = Cluster::start(&env, 2).await?;
     let mut router = cluster.router().await?;
     Bank { shards: 2, each: 3 }.open(&mut router).await?;
-    router
-        .on(CONFIG, "admin", doc! { "_configsvrBalancerStart": 1 })
-        .await?;
+    router.admin(doc! { "balancerStart": 1 }).await?;
     ensure!(settings(&mut router).await?.get_str("mode")? == "full");
     let mut headwater = protected(&env, &cluster, &["--stop-balancer"]).await?;
     let shown = headwater.json(&["deployment", "show", "shop"]).await?;
@@ -74,8 +70,8 @@ async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_a
 
     // An open transaction delays the next checkpoint, while everything is killed.
     let mut transfer = Transaction::default();
-    transfer.run(&mut router, NS, 2, &add(2, -30)).await?;
-    transfer.run(&mut router, NS, 3, &add(3, 30)).await?;
+    transfer.run(&mut router, NS, &add(2, -30)).await?;
+    transfer.run(&mut router, NS, &add(3, 30)).await?;
     let commit = transfer.prepare(&mut router).await?;
     let (id, _) = ask(&headwater).await?;
     until_mode(&mut router, "off").await?;
@@ -98,6 +94,8 @@ async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_a
         let set = doc! { "$set": { "mode": mode, "stopped": mode == "off" } };
         let update = doc! {
             "update": "settings", "updates": [{ "q": { "_id": "balancer" }, "u": set }], "writeConcern": { "w": "majority" },
+            // Only earlier versions write the first mode, but it outlasts an upgrade.
+            "bypassDocumentValidation": true,
         };
         router.on(CONFIG, "config", update).await?;
         ensure!(sealed(&headwater).await?["possibly_inconsistent"].is_null());
@@ -107,9 +105,7 @@ async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_a
         .json(&["schedule", "set", "shop", "--stop-balancer", "no"])
         .await?;
     ensure!(changed["stop_balancer"] == false, "{changed}");
-    router
-        .on(CONFIG, "admin", doc! { "_configsvrBalancerStart": 1 })
-        .await?;
+    router.admin(doc! { "balancerStart": 1 }).await?;
     let before = settings(&mut router).await?;
     sealed(&headwater).await?;
     ensure!(settings(&mut router).await? == before);
@@ -134,17 +130,17 @@ async fn whatever_is_restored_of_a_busy_cluster_is_exact_while_daemons_agents_an
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_waits_for_the_end_of_a_resharding() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let parameters = [("reshardingMinimumOperationDurationMillis", "20000")];
-    let cluster = Cluster::start_with(&env, VERSION, 2, &parameters).await?;
+    let spec = ReplicaSetSpec::single().parameter("reshardingMinimumOperationDurationMillis", 20_000);
+    let cluster = Cluster::start_with(&env, 2, spec).await?;
     let mut router = cluster.router().await?;
     router.create_database("d", "sh0").await?;
     router.shard_collection("d.h", "k").await?;
     for k in 0..40 {
-        router.insert("d.h", k, doc! { "_id": k, "k": k, "q": 7 * k }).await?;
+        router.insert("d.h", doc! { "_id": k, "k": k, "q": 7 * k }).await?;
     }
     let headwater = protected(&env, &cluster, &[]).await?;
     let mut other = cluster.router().await?;
-    let resharding = other.reshard("d.h", "q");
+    let resharding = other.admin(doc! { "reshardCollection": "d.h", "key": { "q": 1 }, "numInitialChunks": 2 });
     let checkpoint = async {
         until("the resharding to begin", || async {
             let mut router = cluster.router().await?;

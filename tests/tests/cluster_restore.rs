@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, ensure};
 use bson::{Bson, Document, doc};
 use futures::TryStreamExt;
+use headwater_tests::bank::truth::Routing;
 use headwater_tests::{Cluster, Headwater, ReplicaSet, ReplicaSetSpec, Router, TestEnvironment, Transaction, until};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
 const ACCOUNTS: &str = "bank.accounts";
 const BUCKETS: &str = "bank.system.buckets.readings";
 const EACH: i64 = 12;
@@ -23,28 +23,26 @@ async fn fill(cluster: &Cluster) -> Result<()> {
     router.move_chunk(ACCOUNTS, 0, "sh1").await?;
     for k in -EACH..EACH {
         let account = doc! { "_id": k, "k": k, "balance": 100_i64 };
-        router.insert(ACCOUNTS, k, account).await?;
+        router.insert(ACCOUNTS, account).await?;
     }
     let plain = (0..50).map(|n| doc! { "_id": n, "text": format!("text {n}"), "n": n % 7 });
     let create = doc! { "insert": "plain", "documents": plain.collect::<Vec<_>>() };
-    router.versioned("bank.plain", 0, &create).await?;
+    router.run("bank", create).await?;
     let index = doc! { "createIndexes": "plain", "indexes": [{ "key": { "n": 1 }, "name": "by_n" }] };
-    router.versioned("bank.plain", 0, &index).await?;
+    router.run("bank", index).await?;
     let view = doc! { "create": "few", "viewOn": "plain", "pipeline": [{ "$match": { "n": 3 } }] };
-    router.on("sh0", "bank", view).await?;
+    router.run("bank", view).await?;
     let capped = doc! { "create": "log", "capped": true, "size": 100_000 };
-    router.on("sh1", "other", capped).await?;
+    router.run("other", capped).await?;
     for n in [5, 3, 4] {
         router
-            .on("sh1", "other", doc! { "insert": "log", "documents": [{ "_id": n }] })
+            .run("other", doc! { "insert": "log", "documents": [{ "_id": n }] })
             .await?;
     }
     hashed(&mut router).await?;
     time_series(&mut router).await?;
     let index = doc! { "createIndexes": "accounts", "indexes": [{ "key": { "balance": -1 }, "name": "by_balance" }] };
-    for shard in ["sh0", "sh1"] {
-        router.on_shard(ACCOUNTS, shard, &index).await?;
-    }
+    router.run("bank", index).await?;
     // Orphans left by a migration and by a movePrimary: shards hold more than they own.
     for (shard, collection) in [("sh0", "accounts"), ("sh1", "plain")] {
         let orphan = doc! { "_id": 7_i64, "k": 7_i64, "balance": 999_i64 };
@@ -55,11 +53,12 @@ async fn fill(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A collection with a hashed key in four chunks. Both shards have all of its documents, so that ownership decides which ones
+/// A collection with a hashed key, and chunks on both shards. Both shards have all of its documents, so that ownership decides which ones
 /// count.
 async fn hashed(router: &mut Router) -> Result<()> {
-    let how = doc! { "shardKey": { "_id": "hashed" }, "unique": false, "numInitialChunks": 4 };
-    router.shard_collection_by("bank.hashed", how).await?;
+    router
+        .admin(doc! { "shardCollection": "bank.hashed", "key": { "_id": "hashed" } })
+        .await?;
     let documents: Vec<_> = (0..50).map(|n| doc! { "_id": n, "text": "hashed" }).collect();
     for shard in ["sh0", "sh1"] {
         let insert = doc! { "insert": "hashed", "documents": documents.clone(), "writeConcern": { "w": "majority" } };
@@ -70,10 +69,14 @@ async fn hashed(router: &mut Router) -> Result<()> {
 
 /// A time-series collection, whose buckets are sharded by the meta field.
 async fn time_series(router: &mut Router) -> Result<()> {
-    let how = doc! { "shardKey": { "m": 1 }, "unique": false, "timeseries": { "timeField": "t", "metaField": "m" } };
-    router.shard_collection_by("bank.readings", how).await?;
-    router.split(BUCKETS, 0).await?;
-    router.move_chunk(BUCKETS, 0, "sh1").await?;
+    let series = doc! { "timeField": "t", "metaField": "m" };
+    router
+        .admin(doc! { "shardCollection": "bank.readings", "key": { "m": 1 }, "timeseries": series })
+        .await?;
+    router.admin(doc! { "split": BUCKETS, "middle": { "meta": 0 } }).await?;
+    router
+        .admin(doc! { "moveChunk": BUCKETS, "find": { "meta": 0 }, "to": "sh1", "_waitForDelete": true })
+        .await?;
     // The last one is an orphan.
     for (shard, m) in [("sh0", -5), ("sh1", 5), ("sh0", 6)] {
         let reading =
@@ -95,9 +98,9 @@ async fn shown(router: &mut Router) -> Result<BTreeMap<&'static str, Vec<Documen
         documents.sort_by_key(order);
         all.insert(ns, documents);
     }
-    for (ns, collection) in [("bank.plain", "plain"), ("bank.few", "few"), ("other.log", "log")] {
-        let find = doc! { "find": collection, "batchSize": 1000 };
-        let reply = router.versioned(ns, 0, &find).await?;
+    for ns in ["bank.plain", "bank.few", "other.log"] {
+        let (db, collection) = ns.split_once('.').context("a namespace")?;
+        let reply = router.run(db, doc! { "find": collection, "batchSize": 1000 }).await?;
         all.insert(ns, headwater_tests::wire::first_batch(&reply)?);
     }
     Ok(all)
@@ -177,27 +180,41 @@ async fn is_usable(cluster: &Cluster, turn: i64) -> Result<()> {
     for (k, amount) in [(-1, -30), (1, 30)] {
         let update = doc! { "q": { "_id": k, "k": k }, "u": { "$inc": { "balance": amount } } };
         let command = doc! { "update": "accounts", "updates": [update] };
-        let done = transfer.run(&mut router, ACCOUNTS, k, &command).await?;
+        let done = transfer.run(&mut router, ACCOUNTS, &command).await?;
         ensure!(number(&done, "nModified") == 1, "{done}");
     }
-    ensure!(transfer.participants().len() == 2, "both shards take part");
     transfer.commit(&mut router).await?;
+    let routing = Routing::at(&mut router, before).await?;
+    ensure!(
+        routing.owns(ACCOUNTS, "sh0", -1) && routing.owns(ACCOUNTS, "sh1", 1),
+        "both shards take part"
+    );
     for k in [-1000 - turn, 1000 + turn] {
         router
-            .insert(ACCOUNTS, k, doc! { "_id": k, "k": k, "balance": 0_i64 })
+            .insert(ACCOUNTS, doc! { "_id": k, "k": k, "balance": 0_i64 })
             .await?;
     }
     let after = router.level().await?;
     ensure!(router.read_at(ACCOUNTS, after).await?.len() == accounts + 2);
     let new = format!("bank.new{turn}");
     router.shard_collection(&new, "q").await?;
-    router.insert(&new, 1, doc! { "_id": 1, "q": 1_i64 }).await
+    router.insert(&new, doc! { "_id": 1, "q": 1_i64 }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_comes_back_on_other_hosts_and_merged_as_its_routers_showed_it() -> Result<()> {
+    comes_back(ReplicaSetSpec::single()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn a_cluster_of_6_0_comes_back() -> Result<()> {
+    comes_back(ReplicaSetSpec::single().release("6.0")).await
+}
+
+async fn comes_back(spec: ReplicaSetSpec) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
+    let cluster = Cluster::start_with(&env, 2, spec.clone()).await?;
     fill(&cluster).await?;
     let mut headwater = protected(&env, &cluster).await?;
     let mut router = cluster.router().await?;
@@ -212,16 +229,12 @@ async fn a_cluster_comes_back_on_other_hosts_and_merged_as_its_routers_showed_it
     let later = shown(&mut router).await?;
     let then = router.level().await?;
     // The user error that the restore must undo.
-    for shard in ["sh0", "sh1"] {
-        let all = doc! { "delete": "accounts", "deletes": [{ "q": {}, "limit": 0 }] };
-        router.on_shard(ACCOUNTS, shard, &all).await?;
-    }
+    let all = doc! { "delete": "accounts", "deletes": [{ "q": {}, "limit": 0 }] };
+    router.run("bank", all).await?;
     let at = format!("snapshot:{id}");
 
     // Merged into one replica set: everything, and with other names.
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let target = env.replica_set(spec.clone().not_replayable()).await?;
     let to = target.uri();
     headwater
         .json(&["restore", "shop", "--at", &at, "--to-uri", &to, "--yes"])
@@ -307,7 +320,7 @@ async fn a_cluster_comes_back_on_other_hosts_and_merged_as_its_routers_showed_it
     );
 
     // These restores are refused before anything is written.
-    let mut new = Cluster::apart(&env, VERSION, 2).await?;
+    let mut new = Cluster::apart(&env, 2, spec).await?;
     let restore = async |headwater: &Headwater, targets: Vec<String>| {
         let mut arguments: Vec<String> = ["restore", "shop", "--at", &at, "--yes", "--output", "json"]
             .map(str::to_owned)
@@ -360,6 +373,7 @@ async fn a_cluster_comes_back_on_other_hosts_and_merged_as_its_routers_showed_it
     interrupted?;
     let made = made?;
     ensure!(made.code == 0, "{made:?}");
+    new.start_mongos(&env).await?;
     let mut restored = new.router().await?;
     let found = shown(&mut restored).await?;
     ensure!(found == truth, "new cluster: {found:?}\nwanted {truth:?}");

@@ -5,17 +5,15 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::divergence::{DB, DIFFERENCES, alone, caught_up, diverged, finds_nothing, repair, verify};
 use headwater_tests::verification::{instant_of, until_complete};
-use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, until};
+use mongodb::options::ReadConcern;
 use serde_json::Value;
-
-const VERSION: &str = "6.0.5";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    env.expect_error("damage: source/");
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let uri = source.uri();
     let mut headwater = diverged(&env, &mut source, &uri).await?;
     let before = caught_up(&headwater, &source).await?.to_string();
@@ -101,7 +99,7 @@ async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env.replica_set(ReplicaSetSpec::three(VERSION).not_replayable()).await?;
+    let mut source = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let insert = doc! { "insert": "orders", "documents": [{ "_id": 7 }], "writeConcern": { "w": 3 } };
     source.client().database(DB).run_command(insert).await?;
     let mut headwater = env.headwater()?;
@@ -109,6 +107,16 @@ async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
     until_complete(&headwater).await?;
     let primary = source.primary().await?;
     let damaged = (primary + 1) % 3;
+    // Without its replica set, a member has only what it knew to be majority-committed.
+    let orders = source
+        .member(damaged)
+        .client()
+        .database(DB)
+        .collection::<Document>("orders");
+    until("the secondary to know that a majority has the document", || async {
+        Ok(orders.find_one(doc! {}).read_concern(ReadConcern::majority()).await?)
+    })
+    .await?;
     alone(source.member_mut(damaged), async |db| {
         let deleted = db.collection::<Document>("orders").delete_one(doc! {}).await?;
         ensure!(deleted.deleted_count == 1);
@@ -143,9 +151,7 @@ async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_of_every_kind_are_no_difference() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;

@@ -23,9 +23,7 @@ async fn whatever_the_server_takes_as_a_definition_comes_back() -> Result<()> {
         eprintln!("HEADWATER_SEED={seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let env = TestEnvironment::new().await?;
-        let source = env
-            .replica_set(ReplicaSetSpec::single("6.0.27").not_replayable())
-            .await?;
+        let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
         // Some definitions are copied by the initial sync, others come through the oplog, which also changes both.
         define(source.client(), &mut rng, 0, 60, Kinds::All).await?;
         let mut headwater = env.headwater()?;

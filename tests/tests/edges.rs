@@ -10,7 +10,6 @@ use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, us
 use mongodb::{Client, Collection, Database};
 use tokio::time::Instant;
 
-const VERSION: &str = "6.0.5";
 const MIB: usize = 1 << 20;
 
 /// Number of collections: ten thousand in the long run (`HEADWATER_LONG=1`), otherwise a tenth of that.
@@ -30,13 +29,13 @@ async fn backed_up(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwat
 }
 
 async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
-    env.replica_set(ReplicaSetSpec::single(VERSION).not_replayable()).await
+    env.replica_set(ReplicaSetSpec::single().not_replayable()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn thousands_of_collections_come_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    let mut spec = ReplicaSetSpec::single().not_replayable();
     // The server closes files only after a checkpoint has written their changes. Each collection has two files.
     spec.mongod.arguments.extend(["--syncdelay", "5"].map(str::to_owned));
     let source = env.replica_set(spec.clone()).await?;
@@ -113,7 +112,7 @@ fn largest(id: i32) -> Document {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_documents_come_back_from_scan_oplog_and_transaction() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut roomy = ReplicaSetSpec::single(VERSION).not_replayable();
+    let mut roomy = ReplicaSetSpec::single().not_replayable();
     roomy.mongod.cache_mib = 1024;
     let source = env.replica_set(roomy).await?;
     let large: Collection<Document> = source.client().database("large").collection("documents");
@@ -243,9 +242,7 @@ async fn ids_of_every_type_and_odd_names_come_back() -> Result<()> {
     change_everything(&all, &databases).await?;
     let end = comes_back(&env, &headwater, &source).await?;
     through_an_archive(&env, &headwater, &end.to_string()).await?;
-    let again = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let again = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     restore_into(&headwater, &again.uri(), &end.to_string()).await?;
     compare(source.client(), again.client(), "the second target").await
 }

@@ -10,13 +10,10 @@ use headwater_tests::verification::{comes_back, position, until_complete};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
 const SECRETS: [&str; 4] = ["vaultdatabase", "ledgercollection", "PLANTEDWORD", "plantedfield"];
 
 async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     insert_secrets(&source, 0).await?;
     Ok(source)
 }

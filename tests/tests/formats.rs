@@ -9,7 +9,7 @@ use headwater_host::{Host, Kv};
 use headwater_tests::fixtures::Fixture;
 
 /// The release that wrote the fixtures.
-const RELEASE: &str = "0.1.0";
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// A row of the page, which describes something with a name.
 #[derive(Clone, Debug)]
@@ -160,12 +160,20 @@ async fn the_page_of_formats_lists_what_the_release_stored_and_nothing_else() ->
     let (page, host) = (page()?, Host::real()?);
     let mut all = BTreeSet::new();
     let mut wrong = Vec::new();
-    for fixture in Fixture::all()? {
+    for fixture in Fixture::all() {
         let held = held(&fixture, &host).with_context(|| format!("fixture {}", fixture.name))?;
         for found in &held {
             let rows = page.get(found.section).map(Vec::as_slice).unwrap_or_default();
-            let count = rows.iter().filter(|row| describes(row, found)).count();
-            if count != 1 {
+            let fitting: Vec<&Row> = rows.iter().filter(|row| describes(row, found)).collect();
+            // A name that extends another one by a suffix fits both.
+            let is_extended = |row: &Row| {
+                fitting
+                    .iter()
+                    .any(|other| other.name != row.name && other.name.starts_with(&row.name))
+            };
+            let count = fitting.iter().filter(|row| !is_extended(row)).count();
+            // Encryption hides which of the layouts of a name an object has.
+            if count == 0 || count > 1 && found.layout.as_deref() != Some("sealed") {
                 let (name, layout) = (found.name.escape_default(), found.layout.as_deref().unwrap_or("file"));
                 wrong.push(format!(
                     "{}: {name} ({layout}) fits {count} rows under {:?}",
@@ -176,7 +184,7 @@ async fn the_page_of_formats_lists_what_the_release_stored_and_nothing_else() ->
         all.extend(held);
     }
     for (section, rows) in &page {
-        for row in rows.iter().filter(|row| row.since == RELEASE) {
+        for row in rows.iter().filter(|row| RELEASES.contains(&row.since.as_str())) {
             // An unencrypted item, so that its layout is checked as well.
             let shown = |found: &&Found| found.layout.as_deref() != Some("sealed");
             let mut of_section = all.iter().filter(|found| found.section == section);

@@ -13,8 +13,6 @@ use rand::rngs::StdRng;
 use tokio::process::Command;
 use xtask::tools;
 
-const VERSION: &str = "6.0.5";
-
 async fn mongorestore(program: &Path, uri: &str, from: &str) -> Result<Output> {
     let mut command = Command::new(program);
     command.arg(format!("--uri={uri}")).arg(from).kill_on_drop(true);
@@ -33,11 +31,9 @@ async fn exported(headwater: &Headwater, at: &str, to: [&str; 2], more: &[&str])
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_genuine_mongorestore_reads_archive_and_directory() -> Result<()> {
-    let tool = tokio::task::block_in_place(tools::install)?;
+    let tool = tools::program("mongorestore")?;
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 10_000).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(23).without_ddl()).await?;
     workload.reach(800).await?;
@@ -56,9 +52,7 @@ async fn the_genuine_mongorestore_reads_archive_and_directory() -> Result<()> {
         ("archive", format!("--archive={}", archive.display())),
         ("directory", format!("--dir={}", directory.display())),
     ] {
-        let target = env
-            .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-            .await?;
+        let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
         let output = mongorestore(&tool, &target.uri(), &from).await?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{what}: {said}");
@@ -72,11 +66,9 @@ async fn the_genuine_mongorestore_reads_archive_and_directory() -> Result<()> {
 /// unusual as a dump can express.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_genuine_mongorestore_takes_users_and_odd_definitions() -> Result<()> {
-    let tool = tokio::task::block_in_place(tools::install)?;
+    let tool = tools::program("mongorestore")?;
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     define(source.client(), &mut StdRng::seed_from_u64(4), 0, 40, Kinds::Dumpable).await?;
     let run = async |database: &str, command: Document| source.client().database(database).run_command(command).await;
     run("aaa", doc! { "create": "before admin" }).await?;
@@ -99,9 +91,7 @@ async fn the_genuine_mongorestore_takes_users_and_odd_definitions() -> Result<()
     let archive = env.new_folder("exports")?.join("all.archive");
     let to = archive.to_str().context("a path that is no text")?;
     exported(&headwater, &end.to_string(), ["--to-archive", to], &["--with-users"]).await?;
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let output = mongorestore(&tool, &target.uri(), &format!("--archive={to}")).await?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{said}");

@@ -10,12 +10,8 @@ use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Authority, Headwater, Hook, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     let text = |id: i32| format!("{:x}", md5_like(id)).repeat(20);
     shop.insert_many((0..4000).map(|id| doc! { "_id": id, "text": text(id) }))
@@ -45,6 +41,7 @@ async fn check(headwater: &Headwater, arguments: &[&str]) -> Result<(i32, Value)
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_block_is_found_and_never_restored_silently() -> Result<()> {
     let env = TestEnvironment::new().await?;
+    env.expect_error("do not match their ids");
     let (source, mut headwater) = backed_up(&env).await?;
     for arguments in [&[][..], &["--data"]] {
         let (code, view) = check(&headwater, arguments).await?;
@@ -159,10 +156,9 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_once() -> Result<()> {
     let env = TestEnvironment::new().await?;
+    env.expect_error("do not match their ids");
     let hook = Hook::start().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     shop.insert_many((0..500).map(|id| doc! { "_id": id, "text": md5_like(id) as i64 }))
         .await?;
@@ -252,14 +248,13 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_by_tls_hears_of_alerts_once_its_certificate_is_believed() -> Result<()> {
     let env = TestEnvironment::new().await?;
+    env.expect_error("failed to verify TLS certificate");
     let authority = Authority::new(&env.new_folder("authority")?)?;
     let system = Authority::new(&env.new_folder("system")?)?;
     let stranger = Authority::new(&env.new_folder("stranger")?)?;
     let hook = Hook::start().await?;
     hook.speak_tls(&stranger.sign("hook")?)?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let mut headwater = env
         .headwater()?
         .with_tls(&authority.file(), &authority.sign("daemon")?)

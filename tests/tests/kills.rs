@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
+use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::filler_data::{self, Churn};
 use headwater_tests::verification::{comes_back, compare, instants_come_back, restored, until_complete, until_stored};
 use headwater_tests::{
@@ -13,8 +14,6 @@ use headwater_tests::{
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-
-const VERSION: &str = "6.0.5";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
@@ -63,11 +62,10 @@ struct Stage<'a> {
 impl<'a> Stage<'a> {
     /// A daemon that flushes after every mebibyte, and logs every step.
     fn new(env: &TestEnvironment, source: &'a ReplicaSet, seed: u64) -> Result<Stage<'a>> {
-        let log = "info,openraft=warn,actix_server=warn,headwater_actors=debug";
         let headwater = env
             .headwater()?
             .with_env("HEADWATER_HEAD_MEMTABLE_BUDGET", "1MiB")
-            .with_env("HEADWATER_LOG", log);
+            .with_env("HEADWATER_LOG", VERBOSE_LOG);
         Ok(Stage {
             headwater,
             source,
@@ -159,7 +157,7 @@ impl<'a> Stage<'a> {
     /// Restores the present state of the source to a server, and kills during that. A slow proxy keeps the restore from
     /// ending before the last kill. It must continue each time, and the result must equal the source.
     async fn strike_restore(&mut self, env: &TestEnvironment, at: Ts, victim: Victim) -> Result<()> {
-        let spec = ReplicaSetSpec::single(VERSION).not_replayable();
+        let spec = ReplicaSetSpec::single().not_replayable();
         let target = env.replica_set(spec).await?;
         let way = SlowLink::to(target.member(0).port()).await?;
         let mut watch = self.watch()?;
@@ -214,7 +212,7 @@ impl<'a> Stage<'a> {
 }
 
 async fn source_with_ballast(env: &TestEnvironment) -> Result<ReplicaSet> {
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
     Ok(source)
 }
@@ -283,7 +281,7 @@ async fn routine_operation_survives_kills_in_tail_flush_compaction_and_snapshot(
     workload.stop().await?;
     comes_back(&env, &stage.headwater, &source).await?;
     let middle = middle.context("no instant in the middle")?;
-    let target = restored(&env, &stage.headwater, VERSION, &middle.to_string()).await?;
+    let target = restored(&env, &stage.headwater, &middle.to_string()).await?;
     let model = replay::to(&env, &source, middle).await?;
     compare(model.client(), target.client(), "the middle").await?;
     instants_come_back(&env, &stage.headwater, &source, &mut stage.random, 2).await

@@ -10,13 +10,9 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 /// A backed-up source with `count` documents of 2 KB that do not compress.
 async fn backed_up(env: &TestEnvironment, count: i32, random: &mut StdRng) -> Result<(ReplicaSet, Headwater)> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     rewrite(&source, 0, count, random).await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_SNAPSHOTS_INTERVAL", "12h");
     headwater.start_quickstart(&source.uri(), "default").await?;
@@ -122,13 +118,13 @@ async fn a_groom_returns_the_space_and_what_is_left_restores_as_it_was() -> Resu
         "{after} bytes are left for {living} bytes in use: {counted}"
     );
     for (id, held) in taken.iter().filter(|(id, _)| kept.contains(&id)) {
-        let target = restored(&env, &headwater, VERSION, &format!("snapshot:{id}")).await?;
+        let target = restored(&env, &headwater, &format!("snapshot:{id}")).await?;
         let found = contents::read(target.client(), Scope::Users).await?;
         held.require_equal(&found).with_context(|| format!("snapshot {id}"))?;
     }
     let end = source.mark("end").await?;
     until_stored(&headwater, end).await?;
-    let target = restored(&env, &headwater, VERSION, &end.to_string()).await?;
+    let target = restored(&env, &headwater, &end.to_string()).await?;
     compare(source.client(), target.client(), "the end").await
 }
 
@@ -204,7 +200,7 @@ async fn a_snapshot_goes_when_its_time_is_over_unless_it_is_kept() -> Result<()>
     ensure!(left.contains(&third), "the last good one went: {left:?}");
     let shown = headwater.run(["schedule", "show", "default"]).await?;
     ensure!(shown.stdout.contains("it is the last good one"), "{}", shown.stdout);
-    let target = restored(&env, &headwater, VERSION, &format!("snapshot:{third}")).await?;
+    let target = restored(&env, &headwater, &format!("snapshot:{third}")).await?;
     compare(source.client(), target.client(), "the last good one").await
 }
 

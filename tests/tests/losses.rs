@@ -6,8 +6,6 @@ use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Headwater, MongodSpec, ReplicaSetSpec, TestEnvironment, until};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 async fn losses(headwater: &Headwater) -> Result<Vec<Value>> {
     let alerts = headwater.json(&["alerts", "list"]).await?;
     let all = alerts.as_array().cloned().unwrap_or_default();
@@ -25,9 +23,7 @@ async fn holds(headwater: &Headwater) -> Result<Vec<Value>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_source_is_noticed_and_what_it_held_comes_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let orders = source.client().database("shop").collection::<Document>("orders");
     orders.insert_many((0..500).map(|n| doc! { "_id": n })).await?;
     let events = source.client().database("logs").collection::<Document>("events");
@@ -60,7 +56,7 @@ async fn an_emptied_source_is_noticed_and_what_it_held_comes_back() -> Result<()
     let held = holds(&headwater).await?;
     ensure!(held.len() == 1 && held[0]["cause"] == "loss", "{held:?}");
 
-    let target = env.mongod(MongodSpec::new(VERSION)).await?;
+    let target = env.mongod(MongodSpec::default()).await?;
     let restore = [
         "restore",
         "default",
@@ -95,9 +91,7 @@ async fn an_emptied_source_is_noticed_and_what_it_held_comes_back() -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_was_changed_without_its_oplog_is_noticed() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let known = source.client().database("shop").collection::<Document>("known");
     known.insert_one(doc! { "_id": 1 }).await?;
     let mut headwater = env.headwater()?;
@@ -131,9 +125,8 @@ async fn a_source_that_was_changed_without_its_oplog_is_noticed() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_was_set_back_is_noticed_and_what_it_lost_stays() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    env.expect_error("does not continue where the backup ended");
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     source.mark("before").await?;
     let member = source.member_mut(0);
     member.stop().await?;

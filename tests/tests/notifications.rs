@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use headwater_tests::notified::{MAIL_USER, MailServer, MailTls, PAGER_DUTY_KEY, SECRET, Services};
-use headwater_tests::{Headwater, until};
+use headwater_tests::{TestEnvironment, until};
 use serde_json::Value;
 
 /// Number of messages about the stopped deployment that each channel received.
@@ -29,9 +29,9 @@ fn about_stop(services: &Services, mails: &MailServer) -> Vec<(&'static str, usi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_channel_that_fails_is_named_and_gets_its_notification_later_while_the_others_get_it_once() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let env = TestEnvironment::new().await?;
     let (services, mails) = (Services::start().await?, MailServer::start(MailTls::None).await?);
-    let mut headwater = Headwater::find(folder.path().to_owned())?;
+    let mut headwater = env.headwater()?;
     for (setting, value) in [
         ("WEBHOOK", services.url("webhook")),
         ("WEBHOOK_HEADER", format!("Authorization: Bearer {SECRET}")),

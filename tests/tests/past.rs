@@ -10,8 +10,6 @@ use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use mongodb::Client;
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 async fn run(client: &Client, database: &str, command: Document) -> Result<()> {
     let done = client.database(database).run_command(command.clone()).await;
     done.map(drop).with_context(|| format!("{command}"))
@@ -30,9 +28,7 @@ async fn count(client: &Client, database: &str, collection: &str) -> Result<u64>
 /// A source whose collections were created, renamed and dropped after the first image. Returns the instants before and after
 /// that.
 async fn source_with_a_past(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater, Ts, Ts)> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let client = source.client();
     insert(client, "shop", "people", 50).await?;
     let mut headwater = env.headwater()?;
@@ -174,7 +170,7 @@ async fn names_counts_and_accounts_are_those_of_the_instant() -> Result<()> {
 async fn a_restore_that_cannot_succeed_is_refused_before_it_writes_and_a_refused_index_costs_itself() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (source, headwater, before, _) = source_with_a_past(&env).await?;
-    let mut spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    let mut spec = ReplicaSetSpec::single().not_replayable();
     spec.mongod
         .arguments
         .extend(["--setParameter", "enableTestCommands=1"].map(str::to_owned));
@@ -247,7 +243,7 @@ async fn a_restore_that_cannot_succeed_is_refused_before_it_writes_and_a_refused
 async fn a_restore_that_failed_continues_when_it_is_resumed() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (_source, headwater, before, _) = source_with_a_past(&env).await?;
-    let mut spec = ReplicaSetSpec::single(VERSION).not_replayable();
+    let mut spec = ReplicaSetSpec::single().not_replayable();
     spec.mongod
         .arguments
         .extend(["--setParameter", "enableTestCommands=1"].map(str::to_owned));

@@ -10,8 +10,6 @@ use headwater_tests::{
 };
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 /// The folder of a store that is a directory.
 fn folder_of(store: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(store.strip_prefix("file:").context("no directory")?))
@@ -69,7 +67,7 @@ async fn equals_the_source(
     instant: &str,
     at: Ts,
 ) -> Result<()> {
-    let target = restored(env, from, VERSION, instant).await?;
+    let target = restored(env, from, instant).await?;
     let model = replay::to(env, source, at).await?;
     compare(model.client(), target.client(), instant).await
 }
@@ -77,7 +75,7 @@ async fn equals_the_source(
 #[tokio::test(flavor = "multi_thread")]
 async fn three_daemons_are_lost_with_all_their_disks_and_everything_goes_on_from_the_store() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(61).rate(50)).await?;
     let mut trio = ThreeDaemons::start(env.headwater()?, 3).await?;
     trio.commands()
@@ -152,9 +150,8 @@ fn recover<'a>(folder: &'a str, store: &'a str) -> Vec<&'a str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_living_cluster_is_not_taken_over_and_a_daemon_that_wakes_up_afterwards_is_refused() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    env.expect_error("the store was recovered for another cluster");
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(62).rate(50)).await?;
     let folder = env.new_folder("store")?;
     let store = format!("file:{}", folder.display());
@@ -226,7 +223,7 @@ async fn a_living_cluster_is_not_taken_over_and_a_daemon_that_wakes_up_afterward
     let report: Value = serde_json::from_str(&done.stdout)?;
     ensure!(report["recoveries"] == 2 && report["done"] == true, "{report}");
     third.start_daemon().await?;
-    let target = restored(&env, &third, VERSION, &instant.to_string()).await?;
+    let target = restored(&env, &third, &instant.to_string()).await?;
     compare(source.client(), target.client(), "the instant, without a catalog").await?;
     // The source is added again, and the backup continues.
     third

@@ -4,17 +4,16 @@ use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open};
-use headwater_tests::until::until;
-use tempfile::TempDir;
+use headwater_tests::{TestEnvironment, until};
 
 /// Unpacks a fixture without starting its daemons.
-fn unpacked(name: &str) -> Result<(TempDir, Facts, Site)> {
-    let folder = tempfile::tempdir()?;
-    let fixture = Fixture::named(name);
+async fn unpacked(fixture: &Fixture) -> Result<(TestEnvironment, Facts, Site)> {
+    eprintln!("format {}", fixture.format);
+    let env = TestEnvironment::new().await?;
     let facts = fixture.facts()?;
-    fixture.unpack(folder.path())?;
-    let site = Site::new(folder.path().to_owned(), &facts.starts)?;
-    Ok((folder, facts, site))
+    fixture.unpack(env.path())?;
+    let site = Site::new(env.path().to_owned(), &facts.starts)?;
+    Ok((env, facts, site))
 }
 
 /// Checks that everything in the description of the fixture is there.
@@ -27,9 +26,12 @@ async fn holds(site: &Site, facts: &Facts) -> Result<()> {
 }
 
 async fn opens(name: &str) -> Result<()> {
-    let (_folder, facts, mut site) = unpacked(name)?;
-    site.start_all().await?;
-    holds(&site, &facts).await
+    for fixture in Fixture::of_every_release(name) {
+        let (_env, facts, mut site) = unpacked(&fixture).await?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,25 +41,28 @@ async fn the_folder_of_a_quickstart_opens() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_daemon_opens_and_ends_an_initial_sync_that_was_interrupted() -> Result<()> {
-    let (_folder, facts, mut site) = unpacked("single")?;
-    site.start_all().await?;
-    holds(&site, &facts).await?;
-    // Its oplog has a segment without a key index, with more than a thousand updates of this document.
-    let found = site
-        .commands()
-        .json(&["history", "default", "shop.ticks", "--id", "1"])
-        .await?;
-    ensure!(
-        found["versions"]
-            .as_array()
-            .is_some_and(|versions| versions.len() > 1000),
-        "{found}"
-    );
-    ensure!(
-        found["remarks"].to_string().contains("without a key index"),
-        "{}",
-        found["remarks"]
-    );
+    for fixture in Fixture::of_every_release("single") {
+        let (_env, facts, mut site) = unpacked(&fixture).await?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        // Its oplog has a segment with more than a thousand updates of this document.
+        let found = site
+            .commands()
+            .json(&["history", "default", "shop.ticks", "--id", "1"])
+            .await?;
+        ensure!(
+            found["versions"]
+                .as_array()
+                .is_some_and(|versions| versions.len() > 1000),
+            "{found}"
+        );
+        // Segments have a key index from format 2 on.
+        ensure!(
+            found["remarks"].to_string().contains("without a key index") == (fixture.format == 1),
+            "{}",
+            found["remarks"]
+        );
+    }
     Ok(())
 }
 
@@ -73,50 +78,60 @@ async fn a_sharded_deployment_opens() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_three_opens_also_when_one_must_listen_elsewhere() -> Result<()> {
-    let (_folder, facts, mut site) = unpacked("three")?;
-    let former = site.address(2).context("there are three daemons")?.to_owned();
-    // Another checkout on this machine may run the same test.
-    let taken = until("the daemon's address to be free", || async {
-        Ok(TcpListener::bind(&former).ok())
-    })
-    .await?;
-    let free = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    site.move_to(2, &free)?;
-    site.start_all().await?;
-    holds(&site, &facts).await?;
-    let moved = |view: &serde_json::Value| {
-        let mut nodes = view["nodes"].as_array()?.iter();
-        let here = |node: &serde_json::Value| node["address"] == free.as_str() && node["answers"] == true;
-        nodes.any(here).then_some(())
-    };
-    site.commands()
-        .until("the others to find it", &["cluster", "status"], moved)
+    for fixture in Fixture::of_every_release("three") {
+        let (_env, facts, mut site) = unpacked(&fixture).await?;
+        let former = site.address(2).context("there are three daemons")?.to_owned();
+        // Another checkout on this machine may run the same test.
+        let taken = until("the daemon's address to be free", || async {
+            Ok(TcpListener::bind(&former).ok())
+        })
         .await?;
-    drop(taken);
+        let free = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        site.move_to(2, &free)?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        let moved = |view: &serde_json::Value| {
+            let mut nodes = view["nodes"].as_array()?.iter();
+            let here = |node: &serde_json::Value| node["address"] == free.as_str() && node["answers"] == true;
+            nodes.any(here).then_some(())
+        };
+        site.commands()
+            .until("the others to find it", &["cluster", "status"], moved)
+            .await?;
+        drop(taken);
+    }
     Ok(())
 }
 
 /// Every daemon is lost, and the store that the release wrote is enough.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_begins_with_the_store_alone() -> Result<()> {
-    let (folder, facts, _) = unpacked("three")?;
-    for node in ["node", "node-1", "node-2"] {
-        std::fs::remove_dir_all(folder.path().join(node))?;
+    for fixture in Fixture::of_every_release("three") {
+        let (env, facts, _) = unpacked(&fixture).await?;
+        for node in ["node", "node-1", "node-2"] {
+            std::fs::remove_dir_all(env.path().join(node))?;
+        }
+        let start = headwater_tests::fixtures::Start::new(
+            "daemon --dir {folder}/node --listen {address} --store file:{folder}/store",
+        );
+        let mut site = Site::new(env.path().to_owned(), &[start])?;
+        let (node, store) = (env.path().join("node"), env.path().join("store"));
+        let (node, store) = (node.display().to_string(), format!("file:{}", store.display()));
+        // Nothing writes to this store, so the command need not watch it for writers.
+        let recover = [
+            "cluster", "recover", "--dir", &node, "--store", &store, "--yes", "--force",
+        ];
+        let recovered = site.commands().json(&recover).await?;
+        ensure!(recovered["losses"].as_array().is_some_and(Vec::is_empty), "{recovered}");
+        let needs = std::fs::read_to_string(env.path().join("store/release"))?;
+        ensure!(
+            needs.contains(env!("CARGO_PKG_VERSION").trim_end_matches(char::is_numeric)),
+            "older programs may open the store: {needs}"
+        );
+        site.start_all().await?;
+        open::comes_back(site.commands(), &facts.known, env.path())
+            .await
+            .with_context(|| site.logs())?;
     }
-    let start = headwater_tests::fixtures::Start::new(
-        "daemon --dir {folder}/node --listen {address} --store file:{folder}/store",
-    );
-    let mut site = Site::new(folder.path().to_owned(), &[start])?;
-    let (node, store) = (folder.path().join("node"), folder.path().join("store"));
-    let (node, store) = (node.display().to_string(), format!("file:{}", store.display()));
-    // Nothing writes to this store, so the command need not watch it for writers.
-    let recover = [
-        "cluster", "recover", "--dir", &node, "--store", &store, "--yes", "--force",
-    ];
-    let recovered = site.commands().json(&recover).await?;
-    ensure!(recovered["losses"].as_array().is_some_and(Vec::is_empty), "{recovered}");
-    site.start_all().await?;
-    open::comes_back(site.commands(), &facts.known, folder.path())
-        .await
-        .with_context(|| site.logs())
+    Ok(())
 }

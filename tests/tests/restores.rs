@@ -8,12 +8,8 @@ use headwater_tests::verification::{restore_into, until_complete, until_stored};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     shop.insert_many((0..10).map(|id| doc! { "_id": id })).await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_SNAPSHOTS_INTERVAL", "1m");
@@ -27,6 +23,8 @@ async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
 async fn a_moment_ago_can_be_restored_though_the_source_is_idle() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (_source, headwater) = backed_up(&env).await?;
+    // The backup is less than a second old. After this, the second before now lies wholly after its last entry.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     let folder = env.new_folder("dump")?.join("out");
     let to = folder.to_str().context("a path that is no text")?;
     let ended = headwater
@@ -142,7 +140,7 @@ async fn a_target_with_a_member_down_gets_its_indexes_too() -> Result<()> {
         .await?;
     let indexed = source.mark("indexed").await?;
     until_stored(&headwater, indexed).await?;
-    let mut target = env.replica_set(ReplicaSetSpec::three(VERSION).not_replayable()).await?;
+    let mut target = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let down = (target.primary().await? + 1) % 3;
     target.member_mut(down).stop().await?;
     let (uri, instant) = (target.uri(), indexed.to_string());
@@ -166,7 +164,7 @@ async fn a_restore_without_its_target_shows_why_it_waits_blocks_no_other_and_can
     let filled = source.mark("filled").await?;
     until_stored(&headwater, filled).await?;
     let instant = filled.to_string();
-    let single = || ReplicaSetSpec::single(VERSION).not_replayable();
+    let single = || ReplicaSetSpec::single().not_replayable();
     let (mut gone, other) = (env.replica_set(single()).await?, env.replica_set(single()).await?);
     let uri = gone.uri();
     let arguments = ["restore", "default", "--at", &instant, "--to-uri", &uri, "--yes"];

@@ -1,4 +1,4 @@
-//! Sharded clusters with real config servers and shards, but without mongos.
+//! Sharded clusters through a mongos.
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, Timestamp, doc};
@@ -6,52 +6,17 @@ use futures::TryStreamExt;
 use headwater_tests::bank::observe::{self, until_complete, until_stored};
 use headwater_tests::bank::restored::instant;
 use headwater_tests::bank::{Bank, Business, NS, Truth, add};
-use headwater_tests::sharded::CONFIG;
 use headwater_tests::{
     Cluster, Headwater, ReplicaSet, ReplicaSetSpec, Router, Shared, TestEnvironment, Transaction, until,
 };
 use serde_json::Value;
 use tokio::time::Instant;
 
-const VERSION: &str = "6.0.5";
-
 /// Creates accounts on two shards: from 0 on `sh0`, from `each` on `sh1`.
 async fn accounts(router: &mut Router, each: i64) -> Result<Bank> {
     let bank = Bank { shards: 2, each };
     bank.open(router).await?;
     Ok(bank)
-}
-
-async fn balances(router: &mut Router) -> Result<Vec<(i64, i64)>> {
-    let at = router.level().await?;
-    let documents = router.read_at(NS, at).await?;
-    let pair = |d: &bson::Document| Ok::<_, anyhow::Error>((d.get_i64("_id")?, d.get_i64("balance")?));
-    let mut pairs = documents.iter().map(pair).collect::<Result<Vec<_>>>()?;
-    pairs.sort();
-    Ok(pairs)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_test_environment_makes_a_sharded_cluster_with_transactions_over_shards() -> Result<()> {
-    let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
-    let mut router = cluster.router().await?;
-    accounts(&mut router, 5).await?;
-    let mut transfer = Transaction::default();
-    transfer.run(&mut router, NS, 4, &add(4, -30)).await?;
-    transfer.run(&mut router, NS, 5, &add(5, 30)).await?;
-    ensure!(transfer.participants() == ["sh0", "sh1"]);
-    transfer.commit(&mut router).await?;
-    // The other router has a stale table, and must notice that.
-    let mut other = cluster.router().await?;
-    ensure!(balances(&mut other).await?.len() == 10);
-    router.split(NS, 8).await?;
-    router.move_chunk(NS, 9, "sh0").await?;
-    other.versioned(NS, 9, &add(9, 1)).await?;
-    let balances = balances(&mut other).await?;
-    ensure!(balances.len() == 10, "{balances:?}");
-    ensure!(balances.contains(&(4, 70)) && balances.contains(&(5, 130)) && balances.contains(&(9, 101)));
-    Ok(())
 }
 
 /// The replica sets of the deployment `shop`.
@@ -68,14 +33,14 @@ fn role_of<'a>(sets: &'a [Value], name: &str) -> &'a str {
 #[tokio::test(flavor = "multi_thread")]
 async fn config_servers_lead_to_every_shard_also_to_one_that_comes_later_or_leaves() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut cluster = Cluster::start(&env, VERSION, 2).await?;
+    let mut cluster = Cluster::start(&env, 2).await?;
     let mut router = cluster.router().await?;
     accounts(&mut router, 5).await?;
     let mut headwater = env.headwater()?;
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     headwater
-        .json(&["deployment", "add", "shop", "--uri", &cluster.uri()])
+        .json(&["deployment", "add", "shop", "--uri", &cluster.config().uri()])
         .await?;
     let members = until_complete(&headwater, 3).await?;
     ensure!(role_of(&members, "shop/cfg") == "config servers", "{members:?}");
@@ -101,13 +66,7 @@ async fn config_servers_lead_to_every_shard_also_to_one_that_comes_later_or_leav
 
     until("the shard to leave", || async {
         let mut router = cluster.router().await?;
-        let reply = router
-            .on(
-                CONFIG,
-                "admin",
-                doc! { "_configsvrRemoveShard": "sh2", "writeConcern": { "w": "majority" } },
-            )
-            .await?;
+        let reply = router.run("admin", doc! { "removeShard": "sh2" }).await?;
         Ok((reply.get_str("state")? == "completed").then_some(()))
     })
     .await?;
@@ -194,10 +153,8 @@ async fn members_are_checked_by_hand(headwater: &Headwater) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let cluster = Cluster::start(&env, 2).await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let bank = accounts(&mut cluster.router().await?, 12).await?;
     let mut headwater = env.headwater()?;
     headwater.start_daemon().await?;
@@ -266,10 +223,8 @@ async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_waits_for_an_earlier_prepared_transaction_even_if_the_daemon_is_killed_meanwhile() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let cluster = Cluster::start(&env, 2).await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let mut router = cluster.router().await?;
     let bank = accounts(&mut router, 3).await?;
     let mut headwater = env.headwater()?;
@@ -286,8 +241,8 @@ async fn a_checkpoint_waits_for_an_earlier_prepared_transaction_even_if_the_daem
     headwater.until("the first checkpoint, by itself", &list, first).await?;
 
     let mut transfer = Transaction::default();
-    transfer.run(&mut router, NS, 2, &add(2, -30)).await?;
-    transfer.run(&mut router, NS, 3, &add(3, 30)).await?;
+    transfer.run(&mut router, NS, &add(2, -30)).await?;
+    transfer.run(&mut router, NS, &add(3, 30)).await?;
     let commit = transfer.prepare(&mut router).await?;
     let taken = headwater.json(&["snapshot", "take", "shop"]).await?;
     let id = taken["id"].as_str().unwrap_or_default().to_owned();

@@ -9,8 +9,6 @@ use headwater_tests::verification::{comes_back, set_of, until_complete, until_st
 use headwater_tests::{Headwater, Mongod, MongodSpec, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 fn uri(source: &ReplicaSet, login: &str, set: &str) -> String {
     format!(
         "mongodb://{login}@{}/?replicaSet={set}&authSource=admin",
@@ -63,9 +61,7 @@ async fn rename(source: &mut ReplicaSet, to: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let admin = source.client().database("admin");
     let roles = ["backup", "clusterMonitor"].map(|role| doc! { "role": role, "db": "admin" });
@@ -113,9 +109,7 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     ensure!(summary(&headwater).await? == before);
     comes_back(&env, &headwater, &source).await?;
 
-    let other = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let other = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     refused(&headwater, &other.uri(), "--new-source").await?;
     refused(&headwater, "mongodb://127.0.0.1:1/?replicaSet=rs0", "not reachable").await?;
 
@@ -176,13 +170,13 @@ async fn writes_that_no_majority_confirms_are_reported_and_backed_up_later() -> 
     let env = TestEnvironment::new().await?;
     let two = ReplicaSetSpec {
         members: 2,
-        ..ReplicaSetSpec::three(VERSION).not_replayable()
+        ..ReplicaSetSpec::three().not_replayable()
     };
     let mut source = env.replica_set(two).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let arbiter = MongodSpec {
         replica_set: Some(source.name().to_owned()),
-        ..MongodSpec::new(VERSION)
+        ..MongodSpec::default()
     };
     let arbiter = env.mongod(arbiter).await?;
     add_arbiter(&source, &arbiter).await?;

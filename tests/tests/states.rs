@@ -15,8 +15,6 @@ use headwater_tests::shown::everywhere;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data};
 
-const VERSION: &str = "6.0.5";
-
 async fn set_password(source: &ReplicaSet, command: &str, password: &str) -> Result<()> {
     let mut user = doc! { command: "backup", "pwd": password };
     if command == "createUser" {
@@ -29,9 +27,9 @@ async fn set_password(source: &ReplicaSet, command: &str, password: &str) -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn each_state_is_shown_in_every_place() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    env.expect_error("does not accept the login");
+    env.expect_error("do not match their ids");
+    let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 5000).await?;
     set_password(&source, "createUser", "old").await?;
     let mut headwater = env.headwater()?;
@@ -106,9 +104,7 @@ fn is_private(folder: &Path) -> Result<bool> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_does_not_keep_up_is_behind() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_OPLOG_BEHIND", "1m");
     headwater.start_daemon().await?;

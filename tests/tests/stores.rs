@@ -112,6 +112,41 @@ async fn s3_conforms_when_the_service_has_mishaps() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_whose_connection_is_reset_is_repeated() -> Result<()> {
+    let service = S3::start().await?;
+    let mut is_reset = false;
+    let every_other = move |request: &Request| {
+        let is_concerned = request.target.contains("reset");
+        is_reset ^= is_concerned;
+        if is_concerned && is_reset {
+            Mishap::Reset
+        } else {
+            Mishap::None
+        }
+    };
+    let front = HttpFront::before(service.port(), every_other).await?;
+    let store = opener(&s3::uri(front.port(), "p"), None)?().await?;
+    ensure!(store.put_new("reset", Bytes::from_static(b"x")).await? == Put::Created);
+    store.put("reset", Bytes::from_static(b"y")).await?;
+    ensure!(store.get("reset").await? == Bytes::from_static(b"y"));
+    store.delete("reset").await?;
+    ensure!(matches!(store.get("reset").await, Err(StoreError::NotFound(_))));
+    ensure!(front.mishaps() >= 5, "only {} resets", front.mishaps());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_healthy_minio_opens_every_time() -> Result<()> {
+    let service = S3::start().await?;
+    for number in 0..200 {
+        opener(&service.uri("p"), None)?()
+            .await
+            .with_context(|| format!("open {number}"))?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_write_without_an_answer_is_found_by_its_own_repetition() -> Result<()> {
     let service = S3::start().await?;
     let lost = |request: &Request| match request.method == "PUT" && request.target.contains("lost") {
@@ -160,9 +195,7 @@ async fn a_bucket_that_is_not_there_and_a_service_that_ignores_conditions_are_re
 #[tokio::test(flavor = "multi_thread")]
 async fn mongodb_conforms() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let set = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let set = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     conformance::check(&opener(&set.store_uri("backups"), None)?).await?;
     Ok(())
 }
@@ -170,9 +203,7 @@ async fn mongodb_conforms() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_stores_behind_one_conform() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let set = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let set = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let folder = env.new_folder("store")?;
     let blocks = format!("file:{}", folder.display());
     let open = opener(&blocks, Some(&set.store_uri("oplog")))?;
@@ -193,7 +224,7 @@ async fn two_stores_behind_one_conform() -> Result<()> {
 #[expect(clippy::disallowed_methods, reason = "writers run beside one another")]
 async fn a_mongodb_store_works_through_elections_of_its_set() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let set = env.replica_set(ReplicaSetSpec::three("6.0.5").not_replayable()).await?;
+    let set = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let open = opener(&set.store_uri("backups"), None)?;
     let writers = (0..4_u8).map(|writer| {
         let opened = open();
@@ -246,9 +277,7 @@ impl WallClock for Ahead {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sweep_beside_a_commit_leaves_the_bytes_of_the_object_alone() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let set = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let set = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let uri = set.store_uri("backups");
     let store = opener(&uri, None)?().await?;
     let data = doc! { "failCommands": ["commitTransaction"], "blockConnection": true, "blockTimeMS": 4000 };

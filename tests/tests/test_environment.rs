@@ -2,35 +2,33 @@
 
 use anyhow::Result;
 use bson::{Document, doc};
-use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, Workload, WorkloadSpec, contents, replay, versions};
+use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, Workload, WorkloadSpec, contents, replay};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replaying_to_the_end_gives_what_the_live_server_holds() -> Result<()> {
-    for version in versions() {
-        let env = TestEnvironment::new().await?;
-        let source = env.replica_set(ReplicaSetSpec::single(&version)).await?;
-        let workload = Workload::start(&source, WorkloadSpec::seeded(7)).await?;
-        workload.reach(4000).await?;
-        let report = workload.stop().await?;
-        let end = source.mark("end").await?;
-        let live = contents::read(source.client(), Scope::Everything).await?;
-        let model = replay::to(&env, &source, end).await?;
-        let replayed = contents::read(model.client(), Scope::Everything).await?;
-        eprintln!(
-            "{version}: {report:#?} {} collections, {} documents",
-            live.collections.len(),
-            live.documents()
-        );
-        live.require_equal(&replayed)?;
-        assert!(live.documents() > 500, "the workload left too little to compare");
-    }
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
+    let workload = Workload::start(&source, WorkloadSpec::seeded(7)).await?;
+    workload.reach(4000).await?;
+    let report = workload.stop().await?;
+    let end = source.mark("end").await?;
+    let live = contents::read(source.client(), Scope::Everything).await?;
+    let model = replay::to(&env, &source, end).await?;
+    let replayed = contents::read(model.client(), Scope::Everything).await?;
+    eprintln!(
+        "{report:#?} {} collections, {} documents",
+        live.collections.len(),
+        live.documents()
+    );
+    live.require_equal(&replayed)?;
+    assert!(live.documents() > 500, "the workload left too little to compare");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replaying_to_the_middle_stops_exactly_there() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single("6.0.5")).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let numbers = source.client().database("shop").collection::<Document>("numbers");
     numbers.insert_one(doc! { "_id": 1 }).await?;
     let middle = source.newest().await?;
@@ -47,9 +45,7 @@ async fn replaying_to_the_middle_stops_exactly_there() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_document_changed_behind_the_back_is_found() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let numbers = source.client().database("shop").collection::<Document>("numbers");
     numbers
         .insert_many((0..10).map(|number| doc! { "_id": number, "n": 1 }))
@@ -68,7 +64,7 @@ async fn a_document_changed_behind_the_back_is_found() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_set_of_three_survives_the_loss_of_its_primary() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut source = env.replica_set(ReplicaSetSpec::three("6.0.5").not_replayable()).await?;
+    let mut source = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let first = source.primary().await?;
     assert_ne!(source.step_down().await?, first);
     let second = source.primary().await?;
@@ -78,4 +74,18 @@ async fn a_set_of_three_survives_the_loss_of_its_primary() -> Result<()> {
     source.member_mut(second).start_again().await?;
     source.mark("still there").await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[should_panic(expected = "unexpected in the logs:\ndaemon.log")]
+async fn an_error_that_a_daemon_logs_fails_the_test() {
+    let env = TestEnvironment::new().await.unwrap();
+    let mut headwater = env.headwater().unwrap();
+    headwater.start_daemon().await.unwrap();
+    headwater.json(&["status"]).await.unwrap();
+    // The daemon's own first line, so that this test follows the format of the log.
+    let log = std::fs::read_to_string(headwater.log("daemon")).unwrap();
+    let line = log.lines().find(|line| line.contains(" INFO ")).unwrap();
+    headwater.daemon().unwrap().kill().unwrap();
+    std::fs::write(headwater.log("daemon"), line.replace(" INFO ", "ERROR ")).unwrap();
 }

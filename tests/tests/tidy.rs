@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 20] = [
+const CRATES: [(&str, &[&str]); 21] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -47,7 +47,11 @@ const CRATES: [(&str, &[&str]); 20] = [
             "service", "store", "wire",
         ],
     ),
-    ("tests", &["host", "model", "oplog", "query", "store", "xtask"]),
+    ("testkit", &["model", "xtask"]),
+    (
+        "tests",
+        &["host", "model", "oplog", "query", "store", "testkit", "xtask"],
+    ),
     ("xtask", &[]),
 ];
 
@@ -110,13 +114,13 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("openraft", &["cluster"]),
     ("bincode", &["cluster"]),
     ("sled", &["host"]),
-    ("mongodb", &["agent", "mongo", "restore", "store", "tests"]),
+    ("mongodb", &["agent", "mongo", "restore", "store", "testkit", "tests"]),
     ("object_store", &["store"]),
     ("ring", &["store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
     ("clap", &["headwater", "xtask"]),
-    ("anyhow", &["headwater", "tests", "xtask"]),
+    ("anyhow", &["headwater", "testkit", "tests", "xtask"]),
     ("indicatif", &["headwater"]),
 ];
 
@@ -223,6 +227,13 @@ fn nothing_is_left_to_be_done_in_the_code() -> Result<()> {
     none(lines_with(&["rs", "md", "toml"], |line| {
         line.split(|c: char| !c.is_alphanumeric())
             .any(|token| markers.iter().any(|marker| marker == token))
+    })?)
+}
+
+#[test]
+fn a_test_is_ignored_only_with_a_reason_and_never_retried() -> Result<()> {
+    none(lines_with(&["rs", "toml"], |line| {
+        line.trim() == ["#[ig", "nore]"].concat() || line.starts_with("retries")
     })?)
 }
 

@@ -1,13 +1,13 @@
-//! Upgrades release 0.1.0 to the present program, with real processes.
+//! Upgrades the last release to the present program, with real processes.
 
 use anyhow::Result;
 use headwater_tests::TestEnvironment;
 use headwater_tests::upgrade::{self, Builds};
-use xtask::builds::{RELEASE_0_1_0, headwater_at};
+use xtask::builds::{LATEST, headwater_at};
 
 /// The test environment and both builds.
 async fn prepared() -> Result<(TestEnvironment, Builds)> {
-    let old = tokio::task::block_in_place(|| headwater_at(RELEASE_0_1_0))?;
+    let old = tokio::task::block_in_place(|| headwater_at(LATEST.commit))?;
     let env = TestEnvironment::new().await?;
     let new = env.headwater()?.binary().to_owned();
     Ok((env, Builds { old, new }))

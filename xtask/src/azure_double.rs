@@ -3,13 +3,12 @@
 //!
 //! npm checks every package against the digest in the registry. Only Azurite itself has a fixed version here.
 
-use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use crate::mongod::{cache_folder, clear, run};
+use crate::cache::node_package;
 
 /// The version of Azurite.
 pub const VERSION: &str = "3.37.0";
@@ -58,45 +57,8 @@ impl AzureDouble {
     }
 }
 
-/// The installed Azurite, if there is one.
-pub fn installed() -> Result<Option<AzureDouble>> {
-    let home = cache_folder()?.join("azurite").join(VERSION);
-    let program = home.join("node_modules/azurite/dist/src/blob/main.js");
-    Ok(program.is_file().then_some(AzureDouble { program }))
-}
-
-/// Installs Azurite into the cache unless it is there. Needs Node 20 or newer, with npm.
+/// Installs Azurite into the cache unless it is there.
 pub fn install() -> Result<AzureDouble> {
-    if let Some(there) = installed()? {
-        return Ok(there);
-    }
-    let folder = cache_folder()?.join("azurite");
-    fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    let lock = File::create(folder.join(".lock"))?;
-    lock.lock().context("cannot lock the cache of the double of Azure")?;
-    if let Some(there) = installed()? {
-        return Ok(there);
-    }
-    let (home, draft) = (folder.join(VERSION), folder.join(".draft"));
-    eprintln!("installing azurite {VERSION} into {}", home.display());
-    clear(&draft)?;
-    fs::create_dir_all(&draft).with_context(|| format!("cannot make {}", draft.display()))?;
-    let mut npm = Command::new("npm");
-    npm.args([
-        "install",
-        "--silent",
-        "--no-audit",
-        "--no-fund",
-        "--omit=dev",
-        "--ignore-scripts",
-    ])
-    .arg("--prefix")
-    .arg(&draft)
-    .arg(format!("azurite@{VERSION}"));
-    run(
-        &mut npm,
-        "are node and npm there (apt-get install nodejs npm), and is the registry of npm reachable?",
-    )?;
-    fs::rename(&draft, &home).with_context(|| format!("cannot rename to {}", home.display()))?;
-    installed()?.context("the installed double vanished")
+    let program = node_package("azurite", VERSION)?.join("dist/src/blob/main.js");
+    Ok(AzureDouble { program })
 }

@@ -10,10 +10,35 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::mongod::{cache_folder, clear};
+use crate::cache::{cache_folder, clear};
 
-/// The commit that counts as release 0.1.0.
-pub const RELEASE_0_1_0: &str = "1ebb938c63ff3b3887251348d9d4bf8a193681a9";
+/// A release of Headwater.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    /// The commit that counts as this release.
+    pub commit: &'static str,
+    /// The format of what it stores.
+    pub format: u32,
+    /// The release of MongoDB that it is run with: one that it supports.
+    pub mongodb: &'static str,
+}
+
+/// 0.1.0 and 0.2.0.
+pub const RELEASES: [Release; 2] = [
+    Release {
+        commit: "1ebb938c63ff3b3887251348d9d4bf8a193681a9",
+        format: 1,
+        mongodb: "6.0",
+    },
+    Release {
+        commit: "69b28caf03a67f35798638bc968a1accef7589a7",
+        format: 2,
+        mongodb: "8.0",
+    },
+];
+
+/// The last release.
+pub const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
 /// Returns the binary of a commit (anything that `git rev-parse` understands), and builds it first if necessary. That takes
 /// many minutes for the first commit. Blocks; several processes may call it at once.
@@ -45,7 +70,7 @@ pub fn headwater_at(commit: &str) -> Result<PathBuf> {
 }
 
 /// The full hash of a commit, which names its folder in the cache.
-fn full_name(commit: &str) -> Result<String> {
+pub fn full_name(commit: &str) -> Result<String> {
     let wanted = format!("{commit}^{{commit}}");
     let output = git().args(["rev-parse", "--verify", &wanted]).output();
     let output = output.context("cannot run git: is it installed?")?;

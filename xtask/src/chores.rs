@@ -1,7 +1,7 @@
 //! Runs cargo and other programs for the xtask commands.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use xtask::builds::is_set_by_cargo;
@@ -75,13 +75,10 @@ impl<'a> Step<'a> {
     }
 }
 
-/// Whether cargo has this subcommand on this machine.
-pub fn has(subcommand: &str) -> bool {
-    let quiet = command(&cargo_program(), &[subcommand, "--version"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    quiet.is_ok_and(|status| status.success())
+/// Runs a subcommand that cargo does not ship, in its pinned version.
+pub fn plugin<'a>(name: &'a str, arguments: &[&'a str]) -> Result<Step<'a>> {
+    let path = xtask::tools::program(&format!("cargo-{name}"))?;
+    Ok(program(path, &[&[name], arguments].concat()))
 }
 
 fn command(program: &Path, arguments: &[&str]) -> Command {

@@ -1,15 +1,10 @@
 //! Builds, checks and tests the console, by the scripts in `console/package.json`.
 
-use std::process::Command;
-
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::Subcommand;
 use xtask::mongod;
 
 use crate::chores::{Step, cargo, program, target, workspace};
-
-/// If this variable is set, a missing program is an error, and nothing is skipped.
-const REQUIRED: &str = "HEADWATER_REQUIRE_CONSOLE";
 
 /// What `cargo xtask console` can do.
 #[derive(Clone, Copy, Subcommand)]
@@ -33,20 +28,13 @@ pub fn run(chore: Chore) -> Result<()> {
 
 /// Checks format, lints and types, and that the committed bundle is that of the sources.
 pub fn check() -> Result<()> {
-    if can_run("checks", &["npm"])? {
-        script("check")?.run()?;
-    }
-    Ok(())
+    script("check")?.run()
 }
 
 /// Runs the tests in a browser; with `long`, on 100 000 collections. The program must be built.
 pub fn test(long: bool) -> Result<()> {
-    if can_run("browser tests", &["npm", "chromium"])? {
-        let tests = with_servers(script("test")?)?;
-        let tests = if long { tests.with("HEADWATER_LONG", "1") } else { tests };
-        tests.run()?;
-    }
-    Ok(())
+    let tests = with_servers(script("test")?)?;
+    if long { tests.with("HEADWATER_LONG", "1") } else { tests }.run()
 }
 
 /// Writes screenshots of every page into `target/screenshots`, and those of the README into `docs/images`.
@@ -74,28 +62,10 @@ fn script(name: &str) -> Result<Step<'_>> {
 }
 
 fn with_servers(step: Step<'_>) -> Result<Step<'_>> {
-    let mongod = mongod::install(mongod::DEFAULT_VERSIONS[0])?;
+    let mongod = mongod::install(&mongod::default_release())?.join("mongod");
     let built = || target().join("debug/headwater").into_os_string();
     let headwater = std::env::var_os("HEADWATER_BIN").unwrap_or_else(built);
     Ok(step
         .with("HEADWATER_BIN", headwater.to_string_lossy())
-        .with("HEADWATER_TEST_MONGOD", mongod.program.to_string_lossy())
-        .with(
-            "HEADWATER_TEST_LIBRARIES",
-            mongod.libraries.unwrap_or_default().to_string_lossy(),
-        ))
-}
-
-fn can_run(what: &str, programs: &[&str]) -> Result<bool> {
-    let is_missing = |name: &&&str| Command::new(name).arg("--version").output().is_err();
-    let Some(missing) = programs.iter().find(is_missing) else {
-        return Ok(true);
-    };
-    ensure!(
-        std::env::var_os(REQUIRED).is_none(),
-        "the {what} of the console need {missing}, and {REQUIRED} forbids skipping them; install it"
-    );
-    let line = "!".repeat(80);
-    eprintln!("{line}\nSKIPPED: the {what} of the console, since {missing} is not installed\n{line}");
-    Ok(false)
+        .with("HEADWATER_TEST_MONGOD", mongod.to_string_lossy()))
 }

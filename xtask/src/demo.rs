@@ -26,7 +26,7 @@ pub fn run() -> Result<()> {
         Ok(())
     };
     timed("fetching", &|| {
-        mongod::install(mongod::DEFAULT_VERSIONS[0])?;
+        mongod::install(&mongod::default_release())?;
         cargo(&["fetch", "--locked", "--target", &host()?]).run()
     })?;
     // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.

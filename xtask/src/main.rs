@@ -5,14 +5,15 @@ mod chores;
 mod console;
 mod demo;
 mod fixtures;
+mod lint;
 mod named;
 mod package;
 mod test;
 mod upgrade;
-mod verify;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use test::Tier;
 use xtask::{builds, mongod};
 
 #[derive(Parser)]
@@ -24,21 +25,27 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Chore {
-    /// Runs every test, or those with NAME in their names, after installing what they need.
+    /// Runs a tier of tests, or the tests with NAME in their names, after installing what they need.
     Test {
-        /// Part of the names of tests.
-        #[arg(conflicts_with = "matrix")]
+        /// Part of the names of tests, of any tier.
+        #[arg(conflicts_with_all = ["tier", "matrix"])]
         name: Option<String>,
-        /// Runs the tests on every known version of mongod.
-        #[arg(long)]
+        /// The tier.
+        #[arg(long, value_enum, default_value = "first")]
+        tier: Tier,
+        /// Short for `--tier matrix`.
+        #[arg(long, conflicts_with = "tier")]
         matrix: bool,
     },
-    /// Installs an emulator of Azure Blob Storage, whose tests are skipped without it; needs Node with npm.
-    Azure,
-    /// Installs the genuine mongorestore, which some tests use if it is there; needs micromamba, mamba or conda.
-    Mongorestore,
-    /// Checks everything before a change is shared: formatting, lints, house rules, documentation, tests, dependencies.
+    /// Checks format, lints, types and documentation.
+    Lint,
+    /// Runs `.ci/run`: everything that a change must pass.
     Verify,
+    /// Checks the licences, sources and advisories of dependencies, with these arguments for `cargo deny check`.
+    Deny {
+        /// Such as `licenses bans sources`, which need no network.
+        checks: Vec<String>,
+    },
     /// Runs the simulation on many seeds; without a range, on those that every change must pass.
     Sim {
         /// Seeds, as `A..B`.
@@ -67,9 +74,12 @@ enum Chore {
     Screenshots,
     /// Shows a backup and a restore on a real replica set.
     Demo,
-    /// Creates the files in `tests/fixtures` again: builds release 0.1.0 and lets it write them, which takes a quarter of an
+    /// Creates the files in `tests/fixtures` again: builds a release and lets it write them, which takes a quarter of an
     /// hour.
     Fixtures {
+        /// The format, which chooses the release.
+        #[arg(long, default_value_t = builds::LATEST.format)]
+        format: u32,
         /// Leaves the files as they are, and only asks that release again what they contain.
         #[arg(long)]
         ask_again: bool,
@@ -155,7 +165,7 @@ enum Chore {
     /// that nothing is lost: three daemons one after the other, a single one, and three of which one does not answer.
     Upgrade {
         /// The earlier commit; it is built once and kept in the cache folder.
-        #[arg(default_value = builds::RELEASE_0_1_0)]
+        #[arg(default_value = builds::LATEST.commit)]
         commit: String,
         /// Only this case.
         #[arg(long, value_parser = upgrade::CASES)]
@@ -208,7 +218,7 @@ enum Chore {
         #[arg(default_value_t = 60.0)]
         minutes: f64,
         /// Versions of MongoDB.
-        #[arg(long, value_delimiter = ',', default_value = mongod::DEFAULT_VERSIONS[0])]
+        #[arg(long, value_delimiter = ',', default_value = "8.0")]
         versions: Vec<String>,
         /// Uses the build that tests use: slower, but already compiled.
         #[arg(long)]
@@ -223,13 +233,13 @@ enum Chore {
 enum MongodChore {
     /// Installs mongods into the cache folder and prints where they are.
     Install {
-        /// Versions, or `all`; without any, those that every test run needs.
+        /// Releases such as 7.0, or `all` [default: 8.0]
         versions: Vec<String>,
     },
     /// Starts a replica set for experiments, prints its connection string, and stops it at Ctrl-C.
     Start {
         /// Version of MongoDB.
-        #[arg(default_value = mongod::DEFAULT_VERSIONS[0])]
+        #[arg(default_value = "8.0")]
         version: String,
         /// Number of members.
         #[arg(long, default_value_t = 1)]
@@ -240,12 +250,16 @@ enum MongodChore {
 fn main() -> Result<()> {
     match Arguments::parse().chore {
         Chore::Test { name: Some(name), .. } => named::run(&name),
-        Chore::Test { matrix, .. } => test::run(matrix),
-        Chore::Azure => xtask::azure_double::install().map(drop),
-        Chore::Mongorestore => xtask::tools::install().map(drop),
-        Chore::Verify => verify::run(),
+        Chore::Test { tier, matrix, .. } => test::run(if matrix { Tier::Matrix } else { tier }),
+        Chore::Lint => lint::run(),
+        Chore::Verify => chores::program("bash", &[".ci/run"]).run(),
+        Chore::Deny { checks } => lint::deny(&checks),
         Chore::Sim { seeds, hours } => sim(seeds, hours),
-        Chore::Fixtures { ask_again, names } => fixtures::make(ask_again, &names),
+        Chore::Fixtures {
+            format,
+            ask_again,
+            names,
+        } => fixtures::make(format, ask_again, &names),
         Chore::Api => api::write(),
         Chore::Monitoring => monitoring(),
         Chore::Package(options) => package::run(options),
@@ -268,10 +282,7 @@ fn main() -> Result<()> {
         Chore::EncryptionCost { rounds, scale, dev } => {
             measured("encryption_cost", &[&rounds.to_string(), &scale.to_string()], dev)
         }
-        Chore::StoreRates { rounds, dev } => {
-            xtask::s3_double::install()?;
-            measured("store_rates", &[&rounds.to_string()], dev)
-        }
+        Chore::StoreRates { rounds, dev } => measured("store_rates", &[&rounds.to_string()], dev),
         Chore::Storm { faults, seed } => storm(faults, seed),
         Chore::Upgrade { commit, only, seed } => upgrade::run(&commit, only.as_deref(), seed),
         Chore::Bank {
@@ -360,7 +371,6 @@ fn monitoring() -> Result<()> {
 }
 
 fn storm(faults: usize, seed: u64) -> Result<()> {
-    mongod::install(mongod::DEFAULT_VERSIONS[0])?;
     chores::cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
     let storm = [
         "test",
@@ -369,24 +379,22 @@ fn storm(faults: usize, seed: u64) -> Result<()> {
         "cluster",
         "--",
         "--nocapture",
+        "--ignored",
         "a_storm_of_kills",
     ];
     chores::cargo(&storm)
         .with("HEADWATER_FAULTS", faults.to_string())
         .with("HEADWATER_SEED", seed.to_string())
-        .with("HEADWATER_MONGOD_VERSIONS", mongod::DEFAULT_VERSIONS[0])
         .run()
 }
 
 fn bank(arguments: &[&str]) -> Result<()> {
-    mongod::install(mongod::DEFAULT_VERSIONS[0])?;
     chores::cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
     chores::built("debug", "bank", arguments).run()
 }
 
 /// Builds the release profile, or that of tests with `dev`, and runs a program that measures.
 fn measured(name: &str, arguments: &[&str], dev: bool) -> Result<()> {
-    mongod::install(mongod::DEFAULT_VERSIONS[0])?;
     let mut build = vec!["build", "--workspace", "--bins"];
     if !dev {
         build.push("--release");
@@ -397,13 +405,13 @@ fn measured(name: &str, arguments: &[&str], dev: bool) -> Result<()> {
 }
 
 fn install(versions: &[String]) -> Result<()> {
-    let versions: Vec<&str> = match versions {
-        [] => mongod::DEFAULT_VERSIONS.to_vec(),
-        [all] if all == "all" => mongod::RELEASES.iter().map(|release| release.version).collect(),
-        some => some.iter().map(String::as_str).collect(),
+    let versions = match versions {
+        [] => vec![mongod::default_release()],
+        [all] if all == "all" => mongod::RELEASES.map(|(release, _)| release.to_owned()).to_vec(),
+        some => some.to_vec(),
     };
-    for version in versions {
-        println!("{} {}", version, mongod::install(version)?.program.display());
+    for release in versions {
+        println!("{release} {}", mongod::install(&release)?.display());
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::chores::{cargo, has, workspace};
+use crate::chores::{cargo, workspace};
 
 /// What cargo has to build for the selected tests.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -48,18 +48,8 @@ pub fn run(name: &str) -> Result<()> {
     let selection: Vec<&str> = selection.iter().map(String::as_str).collect();
     // Integration tests start the program, which cargo does not build for tests of another crate.
     cargo(&[&["build", "--workspace", "--bin", "headwater"], &selection[..]].concat()).run()?;
-    match has("nextest") {
-        true => cargo(
-            &[
-                &["nextest", "run", "--workspace", "--run-ignored=all"],
-                &selection[..],
-                &[name],
-            ]
-            .concat(),
-        )
-        .run(),
-        false => cargo(&[&["test", "--workspace"], &selection[..], &["--", name]].concat()).run(),
-    }
+    let every_tier = ["--run-ignored=all", name];
+    crate::test::nextest(&[&selection[..], &every_tier].concat())
 }
 
 impl Targets {

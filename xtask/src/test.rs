@@ -1,64 +1,98 @@
-//! `cargo xtask test`: runs every test, after installing everything that the tests need.
+//! `cargo xtask test`: runs a tier of tests. `.config/nextest.toml` says which tests a tier has.
 
 use anyhow::Result;
-use xtask::{azure_double, builds, mongod, s3_double, tools};
+use clap::ValueEnum;
+use xtask::{builds, mongod, tools};
 
-use crate::chores::{cargo, has};
+use crate::chores::{Step, cargo, plugin, workspace};
 
-/// Installs mongods, builds the program, and runs the tests of all crates, of the documentation and of the console.
-///
-/// `matrix` adds every known version of mongod for the tests that are meant for all of them, the tests that need the genuine
-/// mongorestore, the emulator of Azure or the binary of release 0.1.0, and the long variants of others.
-pub fn run(matrix: bool) -> Result<()> {
-    let versions: Vec<&str> = if matrix {
-        mongod::RELEASES.iter().map(|release| release.version).collect()
-    } else {
-        mongod::DEFAULT_VERSIONS.to_vec()
-    };
-    for version in &versions {
-        mongod::install(version)?;
-    }
-    s3_double::install()?;
-    if matrix {
-        tools::install()?;
-        azure_double::install()?;
-        builds::headwater_at(builds::RELEASE_0_1_0)?;
-    }
+/// The tests that read the driver specifications, which are not part of this project.
+const OF_SPECIFICATIONS: &str = "binary(specification) | test(/(^|::)specification::/)";
+
+/// A set of tests. Each test belongs to exactly one.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Tier {
+    /// Tests of the crates, the simulation, and the main paths on genuine servers.
+    #[value(alias = "1")]
+    First,
+    /// The other end-to-end tests, the mutants of the simulation, and the console; needs Chromium and Node.
+    #[value(alias = "2")]
+    Second,
+    /// The tests that are marked as ignored, and the large sizes of tests that scale; needs root, Node, zsh and fish.
+    Matrix,
+}
+
+/// Installs the servers, builds the program and runs the tests.
+pub fn run(tier: Tier) -> Result<()> {
+    install(tier)?;
     // The same packages are selected as for the tests, so that dependencies are compiled only once.
     cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
-    // Many tests wait for servers, so one more than there are cores keeps the cores busy.
-    let threads = (std::thread::available_parallelism()?.get() + 1).to_string();
-    let tests = if has("nextest") {
-        let profile = if matrix {
-            "matrix"
-        } else if std::env::var_os("CI").is_some() {
-            "ci"
-        } else {
-            "default"
-        };
-        cargo(&[
-            "nextest",
-            "run",
-            "--workspace",
-            "--profile",
-            profile,
-            "--test-threads",
-            &threads,
-            "--run-ignored",
-            if matrix { "all" } else { "default" },
-        ])
-    } else {
-        cargo(&["test", "--workspace", "--lib", "--bins", "--tests"])
-    };
-    let tests = tests.with("HEADWATER_MONGOD_VERSIONS", versions.join(","));
-    let tests = if matrix {
-        tests.with("HEADWATER_LONG", "1")
-    } else {
-        tests
-    };
-    tests.run()?;
-    crate::api::schemas().run()?;
-    cargo(&["test", "--workspace", "--doc"]).run()?;
-    // Last, so that a warning about skipped tests stays on the screen.
-    crate::console::test(matrix)
+    match tier {
+        Tier::First => {
+            nextest(&["--profile=first"])?;
+            eprintln!(
+                "Skipped: the tests of `--tier second`, and those that are ignored with a reason, which `--matrix` runs."
+            );
+        }
+        Tier::Second => {
+            let has_specifications = workspace().join("../shared/driver-specs").is_dir();
+            let filter = match has_specifications {
+                true => "not default()".to_owned(),
+                false => format!("not default() and not ({OF_SPECIFICATIONS})"),
+            };
+            nextest(&["--profile=first", "--ignore-default-filter", "--filterset", &filter])?;
+            eprintln!(
+                "Skipped: the tests of the first tier, and those that are ignored with a reason, which `--matrix` runs."
+            );
+            if !has_specifications {
+                eprintln!(
+                    "Skipped too: the tests of the driver specifications, since ../shared/driver-specs is missing."
+                );
+            }
+            crate::api::schemas().run()?;
+            cargo(&["test", "--workspace", "--doc"]).run()?;
+            crate::console::test(false)?;
+        }
+        Tier::Matrix => {
+            // A failure of one part must not hide the results of the others, since a run takes long.
+            let ignored = nextest(&["--profile=matrix", "--run-ignored=only"]);
+            let scaled = runner(&["--profile=scaled"]).and_then(|step| step.with("HEADWATER_LONG", "1").run());
+            let console = crate::console::test(true);
+            // The ignored tests upgrade from the last release.
+            let earlier = &builds::RELEASES[..builds::RELEASES.len() - 1];
+            let upgrades = earlier
+                .iter()
+                .try_for_each(|release| crate::upgrade::run(release.commit, None, Some(7)));
+            ignored.and(scaled).and(console).and(upgrades)?;
+        }
+    }
+    Ok(())
+}
+
+/// Tests install what they need by themselves, but downloads and builds would count towards their timeouts.
+fn install(tier: Tier) -> Result<()> {
+    mongod::install(&mongod::default_release())?;
+    tools::program("minio")?;
+    tools::program("mongorestore")?;
+    if tier != Tier::First {
+        for (release, _) in mongod::RELEASES {
+            mongod::install(release)?;
+        }
+    }
+    if tier == Tier::Matrix {
+        builds::headwater_at(builds::LATEST.commit)?;
+    }
+    Ok(())
+}
+
+/// Runs tests of the workspace.
+pub fn nextest(arguments: &[&str]) -> Result<()> {
+    runner(arguments)?.run()
+}
+
+fn runner<'a>(arguments: &[&'a str]) -> Result<Step<'a>> {
+    // Many tests wait for servers, so it takes more tests than cores to keep the cores busy.
+    let threads = std::thread::available_parallelism()?.get() + 3;
+    let step = plugin("nextest", &[&["run", "--workspace"], arguments].concat())?;
+    Ok(step.with("NEXTEST_TEST_THREADS", threads.to_string()))
 }

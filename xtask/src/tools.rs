@@ -1,43 +1,64 @@
-//! The genuine mongorestore, from conda-forge.
+//! The genuine programs beside MongoDB's servers. Each is installed into the cache when it is first used.
 
-use std::fs::{self, File};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use crate::conda::{self, Package};
-use crate::mongod::{cache_folder, clear};
+use crate::cache::{node_package, python_package};
+use crate::conda::Bundle;
 
-/// The version that it reports.
-pub const VERSION: &str = "100.13.0";
+const MONGOSH: &str = "2.12.0";
+const PYMONGO: &str = "4.20.3";
 
-pub(crate) const PACKAGE: Package = (
-    "mongo-tools-100.13.0-ha770c72_0",
-    "7657ddc595d8c85ae9c393c8672b394da3a9b1cb3a5a991e754a40da300c06d4",
-);
+const BUNDLES: [Bundle; 4] = [
+    Bundle {
+        groups: &["mongo-tools"],
+        programs: &["mongodump", "mongoexport", "mongorestore"],
+    },
+    Bundle {
+        groups: &["minio"],
+        programs: &["minio"],
+    },
+    Bundle {
+        groups: &["cargo-nextest"],
+        programs: &["cargo-nextest"],
+    },
+    Bundle {
+        groups: &["cargo-deny"],
+        programs: &["cargo-deny"],
+    },
+];
 
-/// The installed mongorestore, if there is one.
-pub fn installed() -> Result<Option<PathBuf>> {
-    let program = cache_folder()?.join("tools").join(VERSION).join("bin/mongorestore");
-    Ok(program.is_file().then_some(program))
+/// The path of a program from conda-forge, such as `mongorestore` or `minio`.
+pub fn program(name: &str) -> Result<PathBuf> {
+    let Some(bundle) = BUNDLES.iter().find(|bundle| bundle.programs.contains(&name)) else {
+        anyhow::bail!("no pinned package has {name}");
+    };
+    Ok(bundle.install()?.join(name))
 }
 
-/// Returns the installed mongorestore, and installs it into the cache first if necessary.
-pub fn install() -> Result<PathBuf> {
-    let tools = cache_folder()?.join("tools");
-    fs::create_dir_all(&tools).with_context(|| format!("cannot make {}", tools.display()))?;
-    let lock = File::create(tools.join(".lock"))?;
-    lock.lock().context("cannot lock the cache of tools")?;
-    if let Some(there) = installed()? {
-        return Ok(there);
-    }
-    let home = tools.join(VERSION);
-    eprintln!("installing mongorestore {VERSION} into {}", home.display());
-    let draft = tools.join(format!(".draft-{VERSION}"));
-    // An interrupted attempt may have left files there.
-    clear(&draft)?;
-    fs::create_dir_all(&draft)?;
-    conda::unpack([&PACKAGE], &["mongorestore"], &draft).context("cannot get mongorestore")?;
-    fs::rename(&draft, &home).with_context(|| format!("cannot rename to {}", home.display()))?;
-    installed()?.context("the installed mongorestore vanished")
+/// A command that runs mongosh, from npm, with its files in `home` and without telemetry or the search for updates.
+pub fn mongosh(home: &Path) -> Result<Command> {
+    let installed = node_package("mongosh", MONGOSH)?;
+    let folder = home.join(".mongodb/mongosh");
+    fs::create_dir_all(&folder)?;
+    fs::write(
+        folder.join("config"),
+        r#"{"enableTelemetry": false, "updateURL": "", "snippetIndexSourceURLs": ""}"#,
+    )?;
+    let mut command = Command::new("node");
+    command.arg(installed.join("bin/mongosh.js")).env("HOME", home);
+    command.env("MONGOSH_FORCE_DISABLE_TELEMETRY_FOR_TESTING", "1");
+    Ok(command)
+}
+
+/// A command that runs a script of Python with pymongo, from PyPI.
+pub fn pymongo(script: &str) -> Result<Command> {
+    let mut command = Command::new("python3");
+    command
+        .args(["-c", script])
+        .env("PYTHONPATH", python_package("pymongo", PYMONGO)?);
+    Ok(command)
 }

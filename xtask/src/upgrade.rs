@@ -12,15 +12,18 @@ pub const CASES: [&str; 3] = ["rolling", "one", "silent"];
 
 /// Builds what is needed, and runs all cases or only one.
 pub fn run(commit: &str, only: Option<&str>, seed: Option<u64>) -> Result<()> {
-    mongod::install(mongod::DEFAULT_VERSIONS[0])?;
-    let old = builds::headwater_at(commit)?;
+    let (old, commit) = (builds::headwater_at(commit)?, builds::full_name(commit)?);
+    let release = builds::RELEASES.iter().find(|release| release.commit == commit);
+    let mongodb = release.map_or_else(mongod::default_release, |release| release.mongodb.to_owned());
     let old = old.to_str().context("the cache folder has a name that is no text")?;
     // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.
     cargo(&["build", "--workspace", "--bins", "--test", "tidy"]).run()?;
     // The standard library seeds every such state at random, which saves another dependency.
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(commit) % 100_000);
     for case in CASES.into_iter().filter(|case| only.is_none_or(|only| only == *case)) {
-        built("debug", "upgrade", &[old, case, &seed.to_string()]).run()?;
+        built("debug", "upgrade", &[old, case, &seed.to_string()])
+            .with("HEADWATER_MONGODB", &mongodb)
+            .run()?;
     }
     Ok(())
 }

@@ -49,6 +49,7 @@ export class Servers {
   private readonly headwater = join(this.folder, "headwater");
   private readonly children: ChildProcess[] = [];
   private readonly clients: MongoClient[] = [];
+  private readonly headwaterLogs: string[] = [];
   private masterKeys = "";
   private daemonLog = "";
   url = "";
@@ -69,7 +70,7 @@ export class Servers {
     const flags = ["--port", port, "--dbpath", port, "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"];
     flags.push("--setParameter=enableTestCommands=1");
     if (replicaSet) flags.push("--replSet", replicaSet, "--setParameter=periodicNoopIntervalSecs=1");
-    this.spawn(variable("HEADWATER_TEST_MONGOD"), flags, { LD_LIBRARY_PATH: process.env.HEADWATER_TEST_LIBRARIES });
+    this.spawn(variable("HEADWATER_TEST_MONGOD"), flags);
     const host = `127.0.0.1:${port}`;
     const client = new MongoClient(`mongodb://${host}/?directConnection=true`, {
       serverSelectionTimeoutMS: PATIENCE_MS,
@@ -153,8 +154,12 @@ export class Servers {
   async stop() {
     await Promise.all(this.clients.map((client) => client.close()));
     await Promise.all(this.kill().map((child) => once(child, "exit")));
+    const lines = this.headwaterLogs.flatMap((path) => readFileSync(path, "utf8").split("\n"));
+    // As in the tests of the daemon, an agent may report that a source does not answer.
+    const errors = lines.filter((line) => /panicked|^\S+ +ERROR (?!.*source not reachable)/.test(line));
     if (process.env.HEADWATER_KEEP) console.log(`Data and logs are in ${this.folder}`);
     else rmSync(this.folder, { recursive: true });
+    if (errors.length > 0) throw new Error(`unexpected in the logs:\n${errors.join("\n")}`);
   }
 
   private kill() {
@@ -167,11 +172,12 @@ export class Servers {
   }
 
   /** Returns the path of the log. */
-  private spawn(program: string, flags: string[], variables = {}) {
+  private spawn(program: string, flags: string[]) {
     const path = join(this.folder, `${this.children.length}.log`);
     const log = openSync(path, "a");
-    const env = { HOME: this.folder, ...variables };
+    const env = { HOME: this.folder };
     this.children.push(spawn(program, flags, { cwd: this.folder, env, stdio: ["ignore", log, log] }));
+    if (program === this.headwater) this.headwaterLogs.push(path);
     return path;
   }
 }

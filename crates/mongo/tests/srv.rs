@@ -8,34 +8,34 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use bson::doc;
 use headwater_mongo::ConnectionString;
+use headwater_testkit::{Mongod, MongodSpec};
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
 
-const VERSION: &str = "6.0.5";
 /// Set for the process in the separate network namespace.
 const INSIDE: &str = "HEADWATER_TEST_OWN_NETWORK";
 /// Starts the loopback device and replaces the machine's DNS server by the test's own.
 const PREPARE: &str =
-    r#"ip link set lo up && mount --bind "$1" /etc/resolv.conf && exec "$2" --exact "$3" --nocapture"#;
+    r#"ip link set lo up && mount --bind "$1" /etc/resolv.conf && exec "$2" --exact "$3" --ignored --nocapture"#;
 
 const A: u16 = 1;
 const TXT: u16 = 16;
 const SRV: u16 = 33;
 
 /// The answer to one question about `shop.example.test`, whose only server is `db1.example.test` on this machine.
-fn answer(question: &[u8]) -> Option<Vec<u8>> {
+fn answer(question: &[u8], port: u16) -> Option<Vec<u8>> {
     let name_end = 12 + question.get(12..)?.iter().position(|byte| *byte == 0)?;
     let kind = u16::from_be_bytes(question.get(name_end + 1..name_end + 3)?.try_into().ok()?);
     let data: Option<Vec<u8>> = match kind {
         A => Some(Ipv4Addr::LOCALHOST.octets().to_vec()),
         TXT => Some(b"\x10authSource=admin".to_vec()),
         SRV => {
-            let place = [0_u16, 0, 27017].map(u16::to_be_bytes).concat();
+            let place = [0, 0, port].map(u16::to_be_bytes).concat();
             Some([place.as_slice(), b"\x03db1\x07example\x04test\0"].concat())
         }
         _ => None,
@@ -54,53 +54,36 @@ fn answer(question: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-async fn serve() {
+async fn serve(port: u16) {
     let socket = UdpSocket::bind("127.0.0.1:53").await.unwrap();
     let mut question = [0; 512];
     loop {
         let (length, from) = socket.recv_from(&mut question).await.unwrap();
-        if let Some(answer) = answer(&question[..length]) {
+        if let Some(answer) = answer(&question[..length], port) {
             socket.send_to(&answer, from).await.unwrap();
         }
     }
 }
 
 async fn ask_the_server() {
-    let cache = std::env::var("HEADWATER_CACHE")
-        .unwrap_or_else(|_| format!("{}/.cache/headwater", std::env::var("HOME").unwrap()));
     let folder = TempDir::new().unwrap();
-    let binary = format!("{cache}/mongod/{VERSION}/bin/mongod");
-    let mut mongod = Command::new(binary)
-        .args([
-            "--port",
-            "27017",
-            "--bind_ip",
-            "127.0.0.1",
-            "--nounixsocket",
-            "--wiredTigerCacheSizeGB",
-            "0.25",
-        ])
-        .arg("--dbpath")
-        .arg(folder.path())
-        .stdout(Stdio::null())
-        .spawn()
+    let mongod = Mongod::start(MongodSpec::default(), folder.path().to_owned())
+        .await
         .unwrap();
     let pong = tokio::select! {
-        () = serve() => None,
-        pong = ping() => Some(pong),
+        () = serve(mongod.port()) => None,
+        pong = ping(mongod.port()) => Some(pong),
     };
-    mongod.kill().unwrap();
-    mongod.wait().unwrap();
     pong.unwrap().unwrap();
 }
 
 /// Connects to the server using only its DNS records.
-async fn ping() -> mongodb::error::Result<bson::Document> {
+async fn ping(port: u16) -> mongodb::error::Result<bson::Document> {
     let parsed = ConnectionString::parse("mongodb+srv://shop.example.test/?tls=false").unwrap();
     assert!(parsed.is_srv());
     let mut options = parsed.options().await.unwrap();
     assert!(options.credential.is_none(), "authSource alone is no login");
-    assert_eq!(options.hosts[0].to_string(), "db1.example.test:27017");
+    assert_eq!(options.hosts[0].to_string(), format!("db1.example.test:{port}"));
     options.server_selection_timeout = Some(Duration::from_secs(60));
     let client = headwater_mongo::client(options).unwrap();
     client.database("admin").run_command(doc! { "ping": 1 }).await
@@ -126,7 +109,7 @@ async fn hosts_are_found_by_their_dns_records() {
         .output()
         .unwrap();
     assert!(
-        inside.status.success(),
+        inside.status.success() && String::from_utf8_lossy(&inside.stdout).contains("1 passed"),
         "{}{}",
         String::from_utf8_lossy(&inside.stdout),
         String::from_utf8_lossy(&inside.stderr)

@@ -6,15 +6,14 @@
 )]
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use bson::doc;
 use headwater_mongo::{ConnectionString, message};
+use headwater_testkit::{Mongod, MongodSpec};
 use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
-const VERSION: &str = "6.0.5";
 /// Set for the child process that uses the machine's own list of authorities.
 const CHILD: &str = "HEADWATER_TEST_URI";
 
@@ -34,56 +33,21 @@ async fn shell(folder: &Path, command: &str) {
     );
 }
 
-struct Mongod {
-    port: u16,
-    _process: Child,
-    _folder: TempDir,
-}
-
-/// Starts a server that requires TLS, with files of this folder, and waits until it listens.
-async fn mongod(files: &Path, arguments: &[&str]) -> Mongod {
-    let cache = std::env::var("HEADWATER_CACHE")
-        .unwrap_or_else(|_| format!("{}/.cache/headwater", std::env::var("HOME").unwrap()));
-    let binary = format!("{cache}/mongod/{VERSION}/bin/mongod");
-    assert!(
-        Path::new(&binary).exists(),
-        "install it with: cargo xtask mongod install"
-    );
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = free.local_addr().unwrap().port();
-    drop(free);
-    let folder = TempDir::new().unwrap();
-    let process = Command::new(binary)
-        .args(["--port", &port.to_string(), "--bind_ip", "127.0.0.1", "--nounixsocket"])
-        .args([
-            "--wiredTigerCacheSizeGB",
-            "0.25",
-            "--tlsMode",
-            "requireTLS",
-            "--tlsCAFile",
-            "ca.crt",
-        ])
-        .arg("--dbpath")
-        .arg(folder.path())
-        .args(arguments)
-        .current_dir(files)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    for _ in 0..600 {
-        if tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok() {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Mongod {
-        port,
-        _process: process,
-        _folder: folder,
-    }
+/// Starts a server that requires TLS, with this file of its key and certificate, and waits until it listens.
+async fn mongod(files: &Path, key: &str) -> Mongod {
+    let file = |name: &str| files.join(name).display().to_string();
+    let arguments = [
+        "--tlsMode",
+        "requireTLS",
+        "--tlsCAFile",
+        &file("ca.crt"),
+        "--tlsCertificateKeyFile",
+        &file(key),
+    ];
+    let spec = MongodSpec::default().arguments(&arguments);
+    Mongod::start(spec, files.join(key).with_extension("mongod"))
+        .await
+        .unwrap()
 }
 
 /// Pings a server. The error is what a user would read.
@@ -109,24 +73,24 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
     )
     .await;
 
-    let server = mongod(files, &["--tlsCertificateKeyFile", "ca.pem"]).await;
+    let server = mongod(files, "ca.pem").await;
     let message = ask(&format!(
         "mongodb://127.0.0.1:{}/?tlsCAFile={}",
-        server.port,
+        server.port(),
         file("ca.crt")
     ))
     .await
     .unwrap_err();
     assert!(
-        message.contains(&format!("127.0.0.1:{} is that of an authority", server.port)),
+        message.contains(&format!("127.0.0.1:{} is that of an authority", server.port())),
         "{message}"
     );
     let (_, command) = message.split_once("tlsCAFile: ").unwrap();
     shell(files, command).await;
     drop(server);
 
-    let server = mongod(files, &["--tlsCertificateKeyFile", "server.pem"]).await;
-    let uri = format!("mongodb://127.0.0.1:{}/", server.port);
+    let server = mongod(files, "server.pem").await;
+    let uri = format!("mongodb://127.0.0.1:{}/", server.port());
     let message = ask(&uri).await.unwrap_err();
     assert!(message.contains("add tls=true"), "{message}");
     let message = ask(&format!("{uri}?tls=true&tlsCAFile={}", file("ca.crt")))

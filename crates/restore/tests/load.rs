@@ -1,4 +1,4 @@
-//! Loads data into a real mongod 6.0.5 and compares the result with the source.
+//! Loads data into a real mongod and compares the result with the source.
 
 // Helpers of tests are tests too; clippy's own exception covers only functions marked as such.
 #![allow(clippy::unwrap_used, clippy::expect_used)]

@@ -47,7 +47,7 @@ impl Bank {
         }
         for k in 0..self.accounts() {
             let account = doc! { "_id": k, "k": k, "balance": OPENING_BALANCE };
-            router.insert(NS, k, account).await?;
+            router.insert(NS, account).await?;
         }
         Ok(())
     }
@@ -98,9 +98,9 @@ impl Business {
             );
             let amount = random.gen_range(1..20_i64);
             let mut transfer = Transaction::default();
-            let taken = transfer.run(&mut router, NS, from, &add(from, -amount)).await;
+            let taken = transfer.run(&mut router, NS, &add(from, -amount)).await;
             let given = match taken {
-                Ok(_) => transfer.run(&mut router, NS, to, &add(to, amount)).await,
+                Ok(_) => transfer.run(&mut router, NS, &add(to, amount)).await,
                 refused => refused,
             };
             match given {
@@ -142,6 +142,9 @@ impl Business {
     /// Writes to one shard after the other with majority write concern, and records how long each write took.
     pub async fn probe(&self, cluster: &Shared, latencies: &Latencies) -> Result<()> {
         let mut router = cluster.router().await?;
+        for shard in router.shards() {
+            router.create_database(&format!("probe-{shard}"), &shard).await?;
+        }
         while self.is_open() {
             for shard in router.shards() {
                 let began = Instant::now();
@@ -149,7 +152,7 @@ impl Business {
                     "update": "probe", "updates": [{ "q": { "_id": 1 }, "u": { "$inc": { "n": 1_i64 } }, "upsert": true }],
                     "writeConcern": { "w": "majority", "wtimeout": 60_000 },
                 };
-                match router.on(&shard, "probe", write).await {
+                match router.run(&format!("probe-{shard}"), write).await {
                     Ok(_) => latencies.record(began),
                     Err(_) => {
                         router = cluster.router().await?;

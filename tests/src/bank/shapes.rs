@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::money::Business;
 use super::restored::Restored;
 use super::truth::Routing;
-use crate::sharded::{Router, Shared};
+use crate::sharded::{Router, Shared, split};
 
 /// Number of databases; `sh{n}` is the primary shard of the n-th.
 const DBS: usize = 2;
@@ -108,14 +108,12 @@ impl Diary {
             return Change::Create { ns, sharded };
         }
         let ns = names[random.gen_range(0..names.len())].clone();
-        let shape = &shapes.known[&ns];
-        let sharded = shape.sharded;
         match random.gen_range(0..8) {
             0..3 => Change::Insert {
                 ns,
                 id: random.gen_range(-50..50) * 1000 + number as i64,
             },
-            3 => Change::Index { ns, sharded },
+            3 => Change::Index { ns },
             4 => Change::Require { ns },
             5 => Change::Drop { ns },
             _ => {
@@ -192,7 +190,7 @@ fn found(ns: &str, sharded: bool, routing: &Routing, restored: &Restored) -> Res
 enum Change {
     Create { ns: String, sharded: bool },
     Insert { ns: String, id: i64 },
-    Index { ns: String, sharded: bool },
+    Index { ns: String },
     Require { ns: String },
     Rename { ns: String, to: String },
     Drop { ns: String },
@@ -204,31 +202,32 @@ impl Change {
             Change::Rename { ns, to } => vec![ns.clone(), to.clone()],
             Change::Create { ns, .. }
             | Change::Insert { ns, .. }
-            | Change::Index { ns, .. }
+            | Change::Index { ns }
             | Change::Require { ns }
             | Change::Drop { ns } => vec![ns.clone()],
         }
     }
 
     async fn carry_out(&self, router: &mut Router) -> Result<()> {
-        match self {
-            Change::Create { ns, sharded: false } => router.create(ns).await,
+        let names = self.names();
+        let (db, collection) = split(&names[0])?;
+        let command = match self {
+            Change::Create { sharded: false, .. } => doc! { "create": collection },
             Change::Create { ns, sharded: true } => {
                 router.shard_collection(ns, "k").await?;
                 router.split(ns, 0).await?;
-                let other = if router.owner(ns, 0).await? == "sh0" {
-                    "sh1"
-                } else {
-                    "sh0"
-                };
-                router.move_chunk(ns, 0, other).await
+                let other = if db == "shape0" { "sh1" } else { "sh0" };
+                return router.move_chunk(ns, 0, other).await;
             }
-            Change::Insert { ns, id } => router.insert(ns, *id, doc! { "_id": id, "k": id }).await,
-            Change::Index { ns, sharded } => router.create_index(ns, *sharded, "by_when").await,
-            Change::Require { ns } => router.require_field(ns, "k").await,
-            Change::Rename { ns, to } => router.rename(ns, to).await,
-            Change::Drop { ns } => router.drop_collection(ns).await,
-        }
+            Change::Insert { ns, id } => return router.insert(ns, doc! { "_id": id, "k": id }).await,
+            Change::Index { .. } => {
+                doc! { "createIndexes": collection, "indexes": [{ "key": { "by_when": 1 }, "name": "by_when" }] }
+            }
+            Change::Require { .. } => doc! { "collMod": collection, "validator": { "k": { "$exists": true } } },
+            Change::Rename { ns, to } => return router.admin(doc! { "renameCollection": ns, "to": to }).await,
+            Change::Drop { .. } => doc! { "drop": collection },
+        };
+        router.run(db, command).await.map(drop)
     }
 
     fn apply_to(&self, known: &mut BTreeMap<String, Shape>) {
@@ -247,7 +246,7 @@ impl Change {
             }
             Change::Drop { ns } => _ = known.remove(ns),
             Change::Insert { ns, id } => _ = known.get_mut(ns).map(|shape| shape.ids.insert(*id)),
-            Change::Index { ns, .. } => {
+            Change::Index { ns } => {
                 _ = known
                     .get_mut(ns)
                     .map(|shape| shape.indexes.insert("by_when".to_owned()))

@@ -38,7 +38,7 @@ fn repaired() -> String {
 async fn repairs(version: &str) -> Result<String> {
     let env = TestEnvironment::new().await?;
     let mut source = env
-        .replica_set(ReplicaSetSpec::single(version).not_replayable())
+        .replica_set(ReplicaSetSpec::single().release(version).not_replayable())
         .await?;
     let uri = source.uri();
     let headwater = diverged(&env, &mut source, &uri).await?;
@@ -50,7 +50,7 @@ async fn repairs(version: &str) -> Result<String> {
 async fn soak(version: &str, span: Duration) -> Result<String> {
     let env = TestEnvironment::new().await?;
     let source = env
-        .replica_set(ReplicaSetSpec::single(version).not_replayable())
+        .replica_set(ReplicaSetSpec::single().release(version).not_replayable())
         .await?;
     fill(&source).await?;
     let mut headwater = env.headwater()?;
@@ -82,7 +82,12 @@ async fn soak(version: &str, span: Duration) -> Result<String> {
 async fn latency(version: &str, span: Duration) -> Result<String> {
     let env = TestEnvironment::new().await?;
     let source = env
-        .replica_set(ReplicaSetSpec::three(version).not_replayable().cache_mib(1024))
+        .replica_set(
+            ReplicaSetSpec::three()
+                .release(version)
+                .not_replayable()
+                .cache_mib(1024),
+        )
         .await?;
     let read = (source.primary().await? + 1) % 3;
     let uri = reading(&source, read).await?;

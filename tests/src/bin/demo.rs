@@ -8,7 +8,6 @@ use headwater_model::Ts;
 use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, ThreeDaemons, contents};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
 const ORDERS: i64 = 50_000;
 
 #[tokio::main]
@@ -18,7 +17,7 @@ async fn main() -> Result<()> {
     let env = TestEnvironment::new().await?;
 
     announce("A replica set of three real mongods starts.");
-    let source = env.replica_set(ReplicaSetSpec::three(VERSION).not_replayable()).await?;
+    let source = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let shop = source.client().database("shop");
     let orders = shop.collection::<Document>("orders");
     for batch in (0..ORDERS).collect::<Vec<_>>().chunks(5000) {
@@ -92,9 +91,7 @@ async fn main() -> Result<()> {
 
     announce(&format!("The entry before it is {before}. A dry run first:"));
     until_stored(&trio, after).await?;
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let (instant, uri) = (before.to_string(), target.uri());
     let plan = trio
         .commands()

@@ -9,8 +9,6 @@ use headwater_tests::usage::median;
 use headwater_tests::verification::{restore_into, until_complete};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
 
-const VERSION: &str = "6.0.5";
-
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
@@ -21,7 +19,7 @@ async fn main() -> Result<()> {
         .context("a scale")?;
     let env = TestEnvironment::new().await?;
     let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable().oplog_mib(4096))
+        .replica_set(ReplicaSetSpec::single().not_replayable().oplog_mib(4096))
         .await?;
     let made = corpus::fill(&source.uri(), CorpusSpec { seed: 1, scale }).await?;
     println!(
@@ -77,9 +75,7 @@ async fn once(env: &TestEnvironment, source: &ReplicaSet, encrypted: bool) -> Re
         .await?;
     until_complete(&headwater).await?;
     let copy = begun.elapsed().as_secs_f64();
-    let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let begun = now();
     restore_into(&headwater, &target.uri(), "latest").await?;
     Ok((copy, begun.elapsed().as_secs_f64()))

@@ -10,7 +10,6 @@ use headwater_tests::{
 };
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
 /// Bytes of a document, which do not compress.
 const DOCUMENT: usize = 8192;
 
@@ -41,7 +40,7 @@ fn now() -> Instant {
 async fn measure(runs: usize, gigabytes: f64) -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable().oplog_mib(4096))
+        .replica_set(ReplicaSetSpec::single().not_replayable().oplog_mib(4096))
         .await?;
     filler_data::fill(source.client(), (gigabytes * 1e9) as u64 / DOCUMENT as u64, DOCUMENT).await?;
     let mut trio = ThreeDaemons::start(env.headwater()?, 3).await?;

@@ -1,7 +1,7 @@
 //! Creates the fixtures of a release: `cargo xtask fixtures` runs this with that release's `headwater` in `HEADWATER_BIN`.
 
 use anyhow::{Context, Result};
-use headwater_tests::fixtures::make;
+use headwater_tests::fixtures::{Fixture, make};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -9,6 +9,7 @@ async fn main() -> Result<()> {
     let commit = arguments
         .next()
         .context("give the commit of the binary in HEADWATER_BIN")?;
+    let format = arguments.next().context("give the format that it writes")?.parse()?;
     let mut names: Vec<String> = arguments.collect();
     let only_ask = names.first().is_some_and(|first| first == "--ask-again");
     names.retain(|name| name != "--ask-again");
@@ -16,9 +17,10 @@ async fn main() -> Result<()> {
         names = make::NAMES.map(str::to_owned).to_vec();
     }
     for name in names {
+        let fixture = Fixture::named(format, &name);
         match only_ask {
-            true => make::ask_again(&name).await?,
-            false => make::make(&name, &commit).await?,
+            true => make::ask_again(&fixture).await?,
+            false => make::make(&fixture, &commit).await?,
         }
         eprintln!("{name} is created");
     }

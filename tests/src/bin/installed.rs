@@ -3,20 +3,19 @@
 use anyhow::{Context, Result, ensure};
 use headwater_tests::verification::compare;
 use headwater_tests::{ReplicaSetSpec, TestEnvironment, filler_data};
-use xtask::mongod::DEFAULT_VERSIONS;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let script = std::env::args().nth(1).context("name a script")?;
     let env = TestEnvironment::new().await?;
-    let start = || env.replica_set(ReplicaSetSpec::single(DEFAULT_VERSIONS[0]).not_replayable());
+    let start = || env.replica_set(ReplicaSetSpec::single().not_replayable());
     let (source, target) = tokio::try_join!(start(), start())?;
     filler_data::fill(source.client(), 200, 1000).await?;
     let status = tokio::process::Command::new("bash")
         .arg(&script)
         .env("SOURCE", source.uri())
         .env("TARGET", target.uri())
-        .env("PORT", headwater_tests::mongod::free_port()?.to_string())
+        .env("PORT", headwater_tests::ports::free_port()?.to_string())
         .env("SCRATCH", env.new_folder("installed")?)
         .status()
         .await?;

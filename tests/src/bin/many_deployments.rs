@@ -11,7 +11,6 @@ use headwater_tests::usage::{memory_kib, processor_seconds};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use tokio::time::{Instant, sleep};
 
-const VERSION: &str = "6.0.5";
 /// Requests that run at once, so that they share the flushes of the control state.
 const ADDED_AT_ONCE: usize = 32;
 /// How long all initial syncs may take: several times what they need on a busy machine.
@@ -26,9 +25,7 @@ async fn main() -> Result<()> {
     // The mongod inherits the limit.
     headwater_host::real::raise_open_files();
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let orders = source.client().database("shop").collection("orders");
     orders.insert_many((0..100).map(|id| doc! { "_id": id })).await?;
     let mut headwater = env.headwater()?;

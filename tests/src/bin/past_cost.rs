@@ -37,7 +37,7 @@ struct Bench {
 async fn main() -> Result<()> {
     let scale: f64 = std::env::args().nth(1).context("a scale, such as 0.1")?.parse()?;
     let env = TestEnvironment::new().await?;
-    let spec = ReplicaSetSpec::single("6.0.5")
+    let spec = ReplicaSetSpec::single()
         .not_replayable()
         .oplog_mib(4096)
         .cache_mib(2048);

@@ -13,7 +13,7 @@ async fn main() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let spec = ReplicaSetSpec {
         members,
-        ..ReplicaSetSpec::single(&version)
+        ..ReplicaSetSpec::single().release(&version)
     };
     let set = env.replica_set(spec.not_replayable()).await?;
     println!("{}", set.uri());

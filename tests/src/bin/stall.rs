@@ -15,7 +15,6 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 
-const VERSION: &str = "6.0.5";
 const ACCOUNTS_EACH: i64 = 60;
 
 #[tokio::main]
@@ -33,7 +32,7 @@ async fn main() -> Result<()> {
 
 async fn measure(rounds: usize, shards: usize) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, shards).await?;
+    let cluster = Cluster::start(&env, shards).await?;
     let each = ACCOUNTS_EACH;
     let bank = Bank { shards, each };
     bank.open(&mut cluster.router().await?).await?;

@@ -42,8 +42,8 @@ async fn main() -> Result<()> {
     row("a directory", store.as_ref(), &bytes, rounds, &Raw::Directory(&folder)).await?;
     let service = S3::start().await?;
     let store = opened(&service.uri("ours")).await?;
-    row("S3 (double)", store.as_ref(), &bytes, rounds, &Raw::S3(service.port())).await?;
-    let set = env.replica_set(ReplicaSetSpec::three("6.0.5").not_replayable()).await?;
+    row("S3 (MinIO)", store.as_ref(), &bytes, rounds, &Raw::S3(service.port())).await?;
+    let set = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
     let store = opened(&set.store_uri("ours")).await?;
     let raw = set.client().database("raw").collection("documents");
     row(

@@ -1,54 +1,60 @@
-//! Does the work of a mongos: routes commands by chunk, sends shards the version of its routing table, and reads the table
-//! again when it is stale.
+//! A connection to a cluster's mongos, and one to each of its members.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use bson::{Bson, Document, Timestamp, doc};
 
 use super::CONFIG;
-use super::table::{Table, ZERO, unsharded};
-use crate::wire::{Wire, first_batch, is_done};
+use crate::mongos::Mongos;
+use crate::replica_set::ReplicaSet;
+use crate::wire::{Wire, first_batch};
 
-/// How often a stale routing table is read again before that counts as an error.
-const ATTEMPTS: usize = 100;
+const ZERO: Timestamp = Timestamp { time: 0, increment: 0 };
 
 pub(super) fn majority() -> Document {
     doc! { "w": "majority", "wtimeout": 60_000 }
 }
 
-/// A router, with one command at a time. Concurrent tasks need a router each.
-#[derive(Debug, Default)]
+/// The connections, with one command at a time. Concurrent tasks need their own.
+#[derive(Debug)]
 pub struct Router {
+    mongos: Wire,
     wires: BTreeMap<String, Wire>,
-    tables: BTreeMap<String, Option<Table>>,
 }
 
 impl Router {
-    pub(super) async fn connect(&mut self, name: &str, address: &str) -> Result<()> {
-        self.wires.insert(name.to_owned(), Wire::connect(address).await?);
-        Ok(())
+    pub(super) async fn connect(mongos: &Mongos, members: impl Iterator<Item = &ReplicaSet>) -> Result<Router> {
+        let mut wires = BTreeMap::new();
+        for set in members {
+            wires.insert(set.name().to_owned(), Wire::connect(&set.member(0).address()).await?);
+        }
+        let mongos = Wire::connect(&mongos.address()).await?;
+        Ok(Router { mongos, wires })
     }
 
-    fn wire(&mut self, member: &str) -> Result<&mut Wire> {
-        let wire = self.wires.get_mut(member);
-        wire.with_context(|| format!("the router has no connection to {member}"))
-    }
-
-    /// The shards that it is connected to.
+    /// The names of the shards.
     pub fn shards(&self) -> Vec<String> {
         self.wires.keys().filter(|name| *name != CONFIG).cloned().collect()
     }
 
-    /// Sends a command to one member without changes; it must succeed.
-    pub async fn on(&mut self, member: &str, db: &str, command: Document) -> Result<Document> {
-        self.wire(member)?.command(db, &command).await
+    /// Sends a command to the mongos; it must succeed.
+    pub async fn run(&mut self, db: &str, command: Document) -> Result<Document> {
+        self.mongos.command(db, &command).await
     }
 
-    /// Whether every member answers. If not, the connections are broken, and a new router is needed.
+    /// Sends a command to one member, past the mongos; it must succeed.
+    pub async fn on(&mut self, member: &str, db: &str, command: Document) -> Result<Document> {
+        let wire = self
+            .wires
+            .get_mut(member)
+            .with_context(|| format!("the cluster has no {member}"))?;
+        wire.command(db, &command).await
+    }
+
+    /// Whether every server answers. If not, the connections are broken, and new ones are needed.
     pub async fn answers(&mut self) -> bool {
-        for wire in self.wires.values_mut() {
+        for wire in self.wires.values_mut().chain([&mut self.mongos]) {
             if wire.ask("admin", &doc! { "ping": 1 }).await.is_err() {
                 return false;
             }
@@ -56,170 +62,53 @@ impl Router {
         true
     }
 
-    pub(super) async fn config(&mut self, collection: &str, filter: Document) -> Result<Vec<Document>> {
-        self.wire(CONFIG)?.find("config", collection, filter).await
-    }
-
-    pub(super) async fn database(&mut self, db: &str) -> Result<Document> {
-        let found = self.config("databases", doc! { "_id": db }).await?;
-        found.into_iter().next().with_context(|| format!("no database {db}"))
-    }
-
     /// Creates a database on its primary shard.
     pub async fn create_database(&mut self, db: &str, primary: &str) -> Result<()> {
-        let command = doc! { "_configsvrCreateDatabase": db, "primaryShardId": primary, "writeConcern": majority() };
-        self.on(CONFIG, "admin", command).await.map(drop)
+        self.admin(doc! { "enableSharding": db, "primaryShard": primary }).await
     }
 
-    /// Shards a new collection by a field that contains integers.
+    /// Shards a new collection by a field.
     pub async fn shard_collection(&mut self, ns: &str, field: &str) -> Result<()> {
-        self.shard_collection_by(ns, doc! { "shardKey": { field: 1 }, "unique": false })
+        self.admin(doc! { "shardCollection": ns, "key": { field: 1 } }).await
+    }
+
+    /// Splits the chunk that contains `at`; the second part begins there. The shard key must be `k`.
+    pub async fn split(&mut self, ns: &str, at: i64) -> Result<()> {
+        self.admin(doc! { "split": ns, "middle": { "k": at } }).await
+    }
+
+    /// Moves the chunk that contains `at` to another shard, and waits until the old one has deleted it. The shard key must be
+    /// `k`.
+    pub async fn move_chunk(&mut self, ns: &str, at: i64, to: &str) -> Result<()> {
+        self.admin(doc! { "moveChunk": ns, "find": { "k": at }, "to": to, "_waitForDelete": true })
             .await
     }
 
-    /// Shards a new collection. `how` has the `shardKey` and other fields of the command.
-    pub async fn shard_collection_by(&mut self, ns: &str, how: Document) -> Result<()> {
+    /// Sends a command on the database `admin` to the mongos; it must succeed.
+    pub async fn admin(&mut self, command: Document) -> Result<()> {
+        self.run("admin", command).await.map(drop)
+    }
+
+    /// Resharding operations in progress.
+    pub async fn reshardings(&mut self) -> Result<Vec<Document>> {
+        self.mongos.find("config", "reshardingOperations", doc! {}).await
+    }
+
+    /// Inserts a document.
+    pub async fn insert(&mut self, ns: &str, document: Document) -> Result<()> {
         let (db, collection) = split(ns)?;
-        let database = self.database(db).await?;
-        let mut command = doc! { "_shardsvrCreateCollection": collection };
-        command.extend(how);
-        command.insert("databaseVersion", database.get_document("version")?.clone());
-        command.insert("writeConcern", majority());
-        let primary = database.get_str("primary")?.to_owned();
-        self.on(&primary, db, command).await?;
-        self.tables.remove(ns);
-        Ok(())
+        let command = doc! { "insert": collection, "documents": [document], "writeConcern": majority() };
+        self.run(db, command).await.map(drop)
     }
 
-    /// The routing table; `None` for an unsharded collection.
-    async fn table(&mut self, ns: &str) -> Result<Option<Table>> {
-        if let Some(known) = self.tables.get(ns) {
-            return Ok(known.clone());
-        }
-        let collections = self.config("collections", doc! { "_id": ns }).await?;
-        let table = match collections.first() {
-            None => None,
-            Some(collection) => {
-                let uuid = collection.get("uuid").cloned().context("a collection without UUID")?;
-                let chunks = self.config("chunks", doc! { "uuid": uuid }).await?;
-                Some(Table::new(collection, &chunks)?)
-            }
-        };
-        self.tables.insert(ns.to_owned(), table.clone());
-        Ok(table)
-    }
-
-    async fn sharded(&mut self, ns: &str) -> Result<Table> {
-        self.table(ns).await?.with_context(|| format!("{ns} is not sharded"))
-    }
-
-    /// The shard that owns a value of the shard key, or that has the whole collection if it is unsharded.
-    pub async fn owner(&mut self, ns: &str, value: i64) -> Result<String> {
-        match self.table(ns).await? {
-            Some(table) => Ok(table.chunk(value)?.shard.clone()),
-            None => Ok(self.database(split(ns)?.0).await?.get_str("primary")?.to_owned()),
-        }
-    }
-
-    /// Splits the chunk that contains `at`; the second part begins there.
-    pub async fn split(&mut self, ns: &str, at: i64) -> Result<()> {
-        self.tables.remove(ns);
-        let table = self.sharded(ns).await?;
-        let chunk = table.chunk(at)?;
-        let command = doc! {
-            "splitChunk": ns, "from": &chunk.shard, "min": chunk.min.clone(), "max": chunk.max.clone(),
-            "keyPattern": { &table.field: 1 }, "splitKeys": [{ &table.field: at }],
-            "epoch": table.epoch, "timestamp": table.timestamp,
-        };
-        self.on(&chunk.shard, "admin", command).await?;
-        self.tables.remove(ns);
-        Ok(())
-    }
-
-    /// Moves the chunk that contains `at` to another shard, and waits until the old one has deleted it.
-    pub async fn move_chunk(&mut self, ns: &str, at: i64, to: &str) -> Result<()> {
-        self.tables.remove(ns);
-        let table = self.sharded(ns).await?;
-        let chunk = table.chunk(at)?;
-        let command = doc! {
-            "_configsvrMoveRange": ns, "toShard": to, "min": chunk.min.clone(), "max": chunk.max.clone(),
-            "waitForDelete": true, "writeConcern": majority(),
-        };
-        self.on(CONFIG, "admin", command).await?;
-        self.tables.remove(ns);
-        Ok(())
-    }
-
-    /// Sends a command on a collection to the shard that owns `value`. Repeats it while the shard reports that the routing
-    /// table is stale.
-    pub async fn versioned(&mut self, ns: &str, value: i64, command: &Document) -> Result<Document> {
-        for _ in 0..ATTEMPTS {
-            let shard = self.owner(ns, value).await?;
-            let reply = self.once(ns, &shard, command).await?;
-            if !is_stale(&reply) {
-                return done(reply, command);
-            }
-            self.look_again(ns).await;
-        }
-        bail!("the shards went on calling {ns} stale")
-    }
-
-    /// The same for one shard, whatever it owns.
-    pub async fn on_shard(&mut self, ns: &str, shard: &str, command: &Document) -> Result<Document> {
-        for _ in 0..ATTEMPTS {
-            let reply = self.once(ns, shard, command).await?;
-            if !is_stale(&reply) {
-                return done(reply, command);
-            }
-            self.look_again(ns).await;
-        }
-        bail!("{shard} went on calling {ns} stale")
-    }
-
-    /// The shards that have chunks of a sharded collection.
-    pub(super) async fn owners(&mut self, ns: &str) -> Result<BTreeSet<String>> {
-        let table = self.sharded(ns).await?;
-        Ok(table.chunks.iter().map(|chunk| chunk.shard.clone()).collect())
-    }
-
-    /// Sends a command once; the reply may be an error.
-    pub(super) async fn once(&mut self, ns: &str, shard: &str, command: &Document) -> Result<Document> {
-        let db = split(ns)?.0;
-        let mut command = command.clone();
-        match self.table(ns).await? {
-            Some(table) => command.insert("shardVersion", table.shard_version(shard)),
-            None => {
-                let database = self.database(db).await?;
-                command.insert("databaseVersion", database.get_document("version")?.clone());
-                command.insert("shardVersion", unsharded())
-            }
-        };
-        self.wire(shard)?.ask(db, &command).await
-    }
-
-    pub(crate) async fn look_again(&mut self, ns: &str) {
-        self.tables.remove(ns);
-        // The refused attempt makes the shard refresh its own table.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-
-    /// Inserts a document into a sharded collection, or into one on the primary shard of its database.
-    pub async fn insert(&mut self, ns: &str, value: i64, document: Document) -> Result<()> {
-        let command = doc! { "insert": split(ns)?.1, "documents": [document], "writeConcern": majority() };
-        self.versioned(ns, value, &command).await.map(drop)
-    }
-
-    /// All documents at a cluster time, each read from the shard that owns its chunk.
+    /// All documents that the mongos shows for a cluster time.
     pub async fn read_at(&mut self, ns: &str, at: Timestamp) -> Result<Vec<Document>> {
-        let mut documents = Vec::new();
-        for shard in self.shards() {
-            let command = doc! {
-                "find": split(ns)?.1, "batchSize": 100_000, "singleBatch": true,
-                "readConcern": { "level": "snapshot", "atClusterTime": at },
-            };
-            documents.extend(first_batch(&self.on_shard(ns, &shard, &command).await?)?);
-        }
-        Ok(documents)
+        let (db, collection) = split(ns)?;
+        let command = doc! {
+            "find": collection, "sort": { "_id": 1 }, "batchSize": 100_000, "singleBatch": true,
+            "readConcern": { "level": "snapshot", "atClusterTime": at },
+        };
+        first_batch(&self.run(db, command).await?)
     }
 
     /// Brings the clocks of all members to the same time, with an entry at or after it in every oplog. Returns that time.
@@ -248,21 +137,6 @@ impl Router {
 }
 
 /// Splits `db.collection`.
-pub(super) fn split(ns: &str) -> Result<(&str, &str)> {
+pub(crate) fn split(ns: &str) -> Result<(&str, &str)> {
     ns.split_once('.').with_context(|| format!("{ns} is no namespace"))
-}
-
-fn done(reply: Document, command: &Document) -> Result<Document> {
-    if is_done(&reply) {
-        return Ok(reply);
-    }
-    bail!("{command} was refused: {reply}")
-}
-
-/// Whether a shard reports that the router's table is stale.
-fn is_stale(reply: &Document) -> bool {
-    const STALE: [i32; 3] = [13388, 63, 249];
-    let says = |document: &Document| document.get_i32("code").is_ok_and(|code| STALE.contains(&code));
-    let errors = reply.get_array("writeErrors").map(Vec::as_slice).unwrap_or_default();
-    says(reply) || errors.iter().filter_map(Bson::as_document).any(says)
 }

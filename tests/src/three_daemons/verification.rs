@@ -49,7 +49,7 @@ impl ThreeDaemons {
     pub async fn comes_back(&self, env: &TestEnvironment, source: &ReplicaSet) -> Result<()> {
         let end = source.mark("end").await?;
         self.until_applied(end).await?;
-        let target = verification::restored(env, self.commands(), source.version(), &end.to_string()).await;
+        let target = verification::restored_on(env, self.commands(), source.release(), &end.to_string()).await;
         let target = target.with_context(|| self.logs())?;
         verification::compare(source.client(), target.client(), "the end").await
     }

@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::builds::Builds;
+use super::protect;
 use super::refusal::Untouched;
-use super::{VERSION, protect};
 use crate::environment::TestEnvironment;
 use crate::replica_set::ReplicaSetSpec;
 use crate::verification;
@@ -14,7 +14,7 @@ use crate::workload::{Workload, WorkloadSpec};
 /// Restarts the daemon and then the agent with the new build. Checks that everything from before can be restored, that the
 /// backup continues, and that the old build refuses the folder from then on.
 pub async fn run(env: &TestEnvironment, binaries: &Builds) -> Result<()> {
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(1).rate(100)).await?;
     let mut headwater = binaries.old_headwater(env).await?;
     headwater.start_daemon().await?;
@@ -36,7 +36,7 @@ pub async fn run(env: &TestEnvironment, binaries: &Builds) -> Result<()> {
     workload.stop().await?;
     verification::all_come_back(env, &headwater, &source, &[before]).await?;
     let at = verification::instant_of(&taken).context("a snapshot without an instant")?;
-    let target = verification::restored(env, &headwater, VERSION, &snapshot).await?;
+    let target = verification::restored(env, &headwater, &snapshot).await?;
     verification::equals_past(env, &source, at, target.client()).await?;
     verification::comes_back(env, &headwater, &source).await?;
 

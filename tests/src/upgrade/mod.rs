@@ -22,9 +22,6 @@ pub use silent::run as with_a_silent_daemon;
 use crate::headwater::Headwater;
 use crate::replica_set::ReplicaSet;
 
-/// The version of mongod for sources and targets.
-const VERSION: &str = "6.0.5";
-
 /// Adds the source as the deployment `default`.
 async fn protect(headwater: &Headwater, source: &ReplicaSet, encrypted: bool) -> Result<()> {
     let uri = source.uri();

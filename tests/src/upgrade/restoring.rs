@@ -26,8 +26,8 @@ pub struct Restoring {
 
 impl Restoring {
     /// Starts a restore, and waits until it has written documents.
-    pub async fn begin(env: &TestEnvironment, trio: &ThreeDaemons, version: &str, at: Ts) -> Result<Restoring> {
-        let spec = ReplicaSetSpec::single(version).not_replayable();
+    pub async fn begin(env: &TestEnvironment, trio: &ThreeDaemons, at: Ts) -> Result<Restoring> {
+        let spec = ReplicaSetSpec::single().not_replayable();
         let target = env.replica_set(spec).await?;
         let way = SlowLink::to(target.member(0).port()).await?;
         let known = |list: &Value| Some(list.as_array()?.len());

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::plan::{self, Build, DAEMONS, End, Step};
 use super::restoring::Restoring;
 use super::tally::{Event, Tally};
-use super::{VERSION, builds::Builds, level, protect, refusal};
+use super::{builds::Builds, level, protect, refusal};
 use crate::environment::TestEnvironment;
 use crate::filler_data::{self, Churn};
 use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
@@ -86,7 +86,7 @@ impl Promised {
 pub async fn run(env: &TestEnvironment, binaries: &Builds, seed: u64) -> Result<Tally> {
     let mut random = StdRng::seed_from_u64(seed);
     let steps = plan::draw(&mut random);
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(60)).await?;
     let churn = Churn::start(source.client(), seed, Duration::from_millis(100));
@@ -258,7 +258,7 @@ impl Rolling<'_> {
 
     async fn begin_restore(&mut self) -> Result<()> {
         let at = self.instants.last().context("no instant was recorded yet")?.at;
-        self.restoring = Some(Restoring::begin(self.env, &self.trio, VERSION, at).await?);
+        self.restoring = Some(Restoring::begin(self.env, &self.trio, at).await?);
         Ok(())
     }
 
@@ -298,7 +298,7 @@ impl Rolling<'_> {
         let snapshot = &snapshots[random.gen_range(0..snapshots.len())];
         let id = snapshot["id"].as_str().context("a snapshot without an id")?;
         let at = verification::instant_of(snapshot).context("a snapshot without an instant")?;
-        let target = verification::restored(self.env, commands, VERSION, &format!("snapshot:{id}")).await?;
+        let target = verification::restored(self.env, commands, &format!("snapshot:{id}")).await?;
         verification::equals_past(self.env, &self.source, at, target.client()).await?;
         // Reads and verifies every object that a snapshot or the oplog needs.
         let checked = commands.json(&["check", "default", "--data"]).await;

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::builds::Builds;
-use super::{VERSION, level, protect};
+use super::{level, protect};
 use crate::environment::TestEnvironment;
 use crate::log_watch::LogWatch;
 use crate::replica_set::ReplicaSetSpec;
@@ -18,9 +18,7 @@ const SILENT: usize = 2;
 /// returns with the old build and takes part. The cluster uses the new formats only after this daemon was removed, and then
 /// accepts no daemon of the old build any more.
 pub async fn run(env: &TestEnvironment, binaries: &Builds) -> Result<()> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(2).rate(50)).await?;
     let mut trio = ThreeDaemons::start(binaries.old_headwater(env).await?, 3).await?;
     protect(trio.commands(), &source, false).await?;

@@ -37,38 +37,19 @@ pub async fn fill(client: &Client, rng: &mut StdRng) -> Result<()> {
 }
 
 impl Writer {
-    pub(super) async fn crud(&mut self) -> (&'static str, Result<()>) {
-        match self.rng.gen_range(0..100) {
-            0..22 => ("insert", self.insert().await),
-            22..24 => ("insert odd", self.insert_odd().await),
-            24..32 if self.is_first => ("insert capped", self.insert_capped().await),
-            32..35 => ("clustered", self.clustered().await),
-            35..56 => ("update", self.update(false).await),
-            56..62 => ("upsert", self.update(true).await),
-            62..67 => ("update pipeline", self.update_by_pipeline().await),
-            67..71 => ("update many", self.update_many().await),
-            71..79 => ("replace", self.replace().await),
-            79..82 => ("find and modify", self.find_and_modify().await),
-            82..94 => ("delete", self.delete().await),
-            94..96 => ("delete many", self.delete_many().await),
-            96..98 => ("apply ops", self.apply_ops().await),
-            _ => ("bulk", self.bulk().await),
-        }
-    }
-
     fn collection(&mut self) -> mongodb::Collection<Document> {
         let name = self.collection_name();
         self.database().collection(name)
     }
 
-    async fn insert(&mut self) -> Result<()> {
+    pub(super) async fn insert(&mut self) -> Result<()> {
         let documents: Vec<_> = (0..self.rng.gen_range(1..4)).map(|_| document(&mut self.rng)).collect();
         self.collection().insert_many(documents).ordered(false).await?;
         Ok(())
     }
 
-    async fn insert_odd(&mut self) -> Result<()> {
-        let document = odd_document(&mut self.rng, self.server >= ServerVersion(5, 0));
+    pub(super) async fn insert_odd(&mut self) -> Result<()> {
+        let document = odd_document(&mut self.rng);
         self.collection()
             .clone_with_type::<RawDocumentBuf>()
             .insert_one(document)
@@ -76,7 +57,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn insert_capped(&mut self) -> Result<()> {
+    pub(super) async fn insert_capped(&mut self) -> Result<()> {
         let name = CAPPED[self.rng.gen_range(0..CAPPED.len())];
         // These keys never repeat: on 4.4, a refused insert truncates a full capped collection without logging that.
         let document = doc! { "_id": self.rng.r#gen::<i64>(), "n": self.rng.gen_range(0..9) };
@@ -87,7 +68,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn clustered(&mut self) -> Result<()> {
+    pub(super) async fn clustered(&mut self) -> Result<()> {
         let collection = self.database().collection::<Document>(CLUSTERED);
         let document = document(&mut self.rng);
         let filter = doc! { "_id": document.get("_id") };
@@ -105,21 +86,21 @@ impl Writer {
         Ok(())
     }
 
-    async fn update(&mut self, upsert: bool) -> Result<()> {
+    pub(super) async fn update(&mut self, upsert: bool) -> Result<()> {
         let filter = doc! { "_id": id(&mut self.rng) };
         let update = modifiers(&mut self.rng);
         self.collection().update_one(filter, update).upsert(upsert).await?;
         Ok(())
     }
 
-    async fn update_by_pipeline(&mut self) -> Result<()> {
+    pub(super) async fn update_by_pipeline(&mut self) -> Result<()> {
         let filter = doc! { "_id": id(&mut self.rng) };
         let update = UpdateModifications::Pipeline(pipeline(&mut self.rng));
         self.collection().update_one(filter, update).await?;
         Ok(())
     }
 
-    async fn update_many(&mut self) -> Result<()> {
+    pub(super) async fn update_many(&mut self) -> Result<()> {
         let filter = doc! { "a": self.rng.gen_range(0..9) };
         let update = if self.chance(0.5) {
             doc! { "$set": { "many": self.rng.gen_range(0..9) } }
@@ -130,7 +111,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn replace(&mut self) -> Result<()> {
+    pub(super) async fn replace(&mut self) -> Result<()> {
         let mut document = document(&mut self.rng);
         let key = document.get("_id").cloned().unwrap_or(Bson::Null);
         if self.chance(0.5) {
@@ -147,7 +128,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn find_and_modify(&mut self) -> Result<()> {
+    pub(super) async fn find_and_modify(&mut self) -> Result<()> {
         let filter = doc! { "_id": id(&mut self.rng) };
         if self.chance(0.3) {
             self.collection().find_one_and_delete(filter).await?;
@@ -161,27 +142,30 @@ impl Writer {
         Ok(())
     }
 
-    async fn delete(&mut self) -> Result<()> {
+    pub(super) async fn delete(&mut self) -> Result<()> {
         let filter = doc! { "_id": id(&mut self.rng) };
         self.collection().delete_one(filter).await?;
         Ok(())
     }
 
-    async fn delete_many(&mut self) -> Result<()> {
+    pub(super) async fn delete_many(&mut self) -> Result<()> {
         let filter = doc! { "a": self.rng.gen_range(0..9), "count": { "$mod": [3, 0] } };
         self.collection().delete_many(filter).await?;
         Ok(())
     }
 
     /// Operations that a user may write into the oplog with `applyOps`.
-    async fn apply_ops(&mut self) -> Result<()> {
+    pub(super) async fn apply_ops(&mut self) -> Result<()> {
         let namespace = format!("{}.{}", self.database().name(), self.collection_name());
+        let (by, number) = ("applyOps", self.rng.gen_range(0..9));
+        // Up to 6.0 operators are logged as they are, and from 8.0 on as a delta. 7.0 takes only deltas.
+        let update = match self.server == ServerVersion(7, 0) {
+            true => doc! { "$v": 2, "diff": { "i": { "a": number, "by": by } } },
+            false => doc! { "$set": { "by": by, "o.p": number } },
+        };
         let operations = vec![
-            doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020), "by": "applyOps" } },
-            // No other operation adds fields to these documents. During an initial sync that could change the order of
-            // their fields: see "Known limit" in `docs/OPLOG.md`.
-            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.gen_range(3000..3060) },
-            "o": { "$set": { "by": "applyOps", "o.p": self.rng.gen_range(0..9) } } },
+            doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020), "by": by } },
+            doc! { "op": "u", "ns": &namespace, "o2": { "_id": self.rng.gen_range(0..60) }, "o": update },
             doc! { "op": "d", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020) } },
         ];
         self.client
@@ -192,7 +176,7 @@ impl Writer {
     }
 
     /// One command with many documents, as import tools send.
-    async fn bulk(&mut self) -> Result<()> {
+    pub(super) async fn bulk(&mut self) -> Result<()> {
         let start = self.rng.gen_range(10_000..1_000_000_i64) * 100;
         let documents: Vec<_> = (0..self.rng.gen_range(10..60_i64))
             .map(|number| {

@@ -1,12 +1,13 @@
 //! Operations that change collections, views and indexes.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use bson::{Document, doc};
 use mongodb::Database;
 use rand::Rng;
 
 use super::documents::{CAPPED, CLUSTERED};
-use super::{ServerVersion, Writer};
+use super::series::{SERIES, create_series};
+use super::{Kind, Writer};
 
 /// Creates the clustered collection.
 pub fn create_clustered() -> Document {
@@ -14,53 +15,44 @@ pub fn create_clustered() -> Document {
 }
 
 impl Writer {
-    pub(super) async fn ddl(&mut self) -> (&'static str, Result<()>) {
+    pub(super) async fn ddl(&mut self, kind: Kind) -> Result<()> {
         let database = self.database();
         let from = self.collection_name();
         let to = self.collection_name();
-        let (kind, command) = match self.rng.gen_range(0..100) {
-            0..8 => ("drop", doc! { "drop": from }),
-            8..18 => return ("rename", self.rename(&database, from, to).await),
-            18..22 => ("create capped", self.create_capped()),
-            22..28 => {
+        let command = match kind {
+            Kind::Drop => doc! { "drop": from },
+            Kind::Rename => return self.rename(&database, from, to).await,
+            Kind::CreateCapped => self.create_capped(),
+            Kind::RecreateCapped => {
                 let create = self.create_capped();
-                let name = create.get_str("create").unwrap_or_default().to_owned();
-                return ("create capped", self.recreate(&database, &name, create).await);
+                let name = create.get_str("create")?.to_owned();
+                return self.recreate(&database, &name, create).await;
             }
-            28..33 => {
+            Kind::Create => {
                 let create = self.create(from);
-                return ("create", self.recreate(&database, from, create).await);
+                return self.recreate(&database, from, create).await;
             }
-            33..36 if self.server >= ServerVersion(6, 0) => {
-                return (
-                    "create clustered",
-                    self.recreate(&database, CLUSTERED, create_clustered()).await,
-                );
+            Kind::CreateClustered => return self.recreate(&database, CLUSTERED, create_clustered()).await,
+            Kind::CreateSeries => create_series(),
+            Kind::DropSeries => doc! { "drop": SERIES },
+            Kind::Out => doc! { "aggregate": from, "pipeline": [{ "$match": {} }, { "$out": to }], "cursor": {} },
+            Kind::Merge => doc! { "aggregate": from, "pipeline": [{ "$merge": to }], "cursor": {} },
+            Kind::CreateIndex => self.create_index(from),
+            Kind::CreateManyIndexes => self.create_many_indexes(from),
+            Kind::DropIndex => doc! { "dropIndexes": from, "index": self.index_name() },
+            Kind::CollMod => self.coll_mod(from),
+            Kind::ConvertToCapped => {
+                // The collection may be missing.
+                database.collection(CAPPED[2]).insert_one(doc! {}).await?;
+                doc! { "convertToCapped": CAPPED[2], "size": 16_384 }
             }
-            36..42 => (
-                "$out",
-                doc! { "aggregate": from, "pipeline": [{ "$match": {} }, { "$out": to }], "cursor": {} },
-            ),
-            42..48 => (
-                "$merge",
-                doc! { "aggregate": from, "pipeline": [{ "$merge": to }], "cursor": {} },
-            ),
-            48..66 => ("create index", self.create_index(from)),
-            66..73 => ("drop index", doc! { "dropIndexes": from, "index": self.index_name() }),
-            73..82 => ("collMod", self.coll_mod(from)),
-            82..85 => (
-                "convert to capped",
-                doc! { "convertToCapped": CAPPED[2], "size": 16_384 },
-            ),
-            85..93 => ("view", self.view(from)),
-            93..96 => (
-                "drop capped",
-                doc! { "drop": CAPPED[self.rng.gen_range(0..CAPPED.len())] },
-            ),
-            96..98 => ("drop database", doc! { "dropDatabase": 1 }),
-            _ => ("create many indexes", self.create_many_indexes(from)),
+            Kind::View => self.view(from),
+            Kind::DropCapped => doc! { "drop": CAPPED[self.rng.gen_range(0..CAPPED.len())] },
+            Kind::DropDatabase => doc! { "dropDatabase": 1 },
+            other => bail!("{other:?} is no DDL"),
         };
-        (kind, database.run_command(command).await.map(drop).map_err(Into::into))
+        database.run_command(command).await?;
+        Ok(())
     }
 
     async fn rename(&mut self, database: &Database, from: &str, to: &str) -> Result<()> {

@@ -122,16 +122,14 @@ pub fn document(rng: &mut StdRng) -> Document {
 }
 
 /// A document with a duplicate field, and with names that look like operators and paths.
-pub fn odd_document(rng: &mut StdRng, dollars: bool) -> RawDocumentBuf {
+pub fn odd_document(rng: &mut StdRng) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
     document.append(bson::cstr!("_id"), rng.gen_range(1000..1060_i32));
     document.append(bson::cstr!("twice"), 1_i32);
     document.append(bson::cstr!("twice"), 2_i32);
     document.append(bson::cstr!(""), "no name");
-    if dollars {
-        document.append(bson::cstr!("$price"), 1_i32);
-        document.append(bson::cstr!("a.b"), 2_i32);
-    }
+    document.append(bson::cstr!("$price"), 1_i32);
+    document.append(bson::cstr!("a.b"), 2_i32);
     document
 }
 

@@ -2,10 +2,12 @@
 //!
 //! The seed decides the operations, but the server decides their order, so two runs do not give the same data. Many
 //! operations fail by design (a drop of nothing, a duplicate key, a write conflict). Failures are counted by their code.
+//! But the first writer begins with one success of every kind, and a kind that never succeeds fails the test.
 
 mod crud;
 mod ddl;
 mod documents;
+mod kinds;
 mod series;
 mod transactions;
 
@@ -27,6 +29,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::replica_set::ReplicaSet;
 use documents::{COLLECTIONS, DATABASES};
+pub use kinds::Kind;
+
+/// How often the opening round tries a kind. The least likely one succeeds about once in twenty attempts.
+const OPENING_ATTEMPTS: usize = 500;
 
 /// The options of a workload.
 #[derive(Clone, Debug)]
@@ -75,7 +81,7 @@ impl WorkloadSpec {
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Operations that succeeded, by kind.
-    pub done: BTreeMap<&'static str, u64>,
+    pub done: BTreeMap<Kind, u64>,
     /// Operations that failed, by code.
     pub failed: BTreeMap<String, u64>,
 }
@@ -91,7 +97,7 @@ impl Report {
 #[derive(Debug)]
 pub struct Workload {
     shared: Arc<Shared>,
-    writers: JoinSet<()>,
+    writers: JoinSet<Result<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -101,7 +107,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn count(&self, kind: &'static str, outcome: &Result<()>) {
+    fn count(&self, kind: Kind, outcome: &Result<()>) {
         let mut report = self.report.lock();
         match outcome {
             Ok(()) => *report.done.entry(kind).or_default() += 1,
@@ -157,11 +163,12 @@ impl Workload {
         .await
     }
 
-    /// Lets every writer finish its operation. Afterwards no transaction is open and nothing is written.
+    /// Lets every writer finish its operation. Afterwards no transaction is open and nothing is written. Fails if a
+    /// kind of operation never succeeded.
     pub async fn stop(mut self) -> Result<Report> {
         self.shared.stop.store(true, Ordering::Relaxed);
         while let Some(writer) = self.writers.join_next().await {
-            writer.context("a writer of the workload panicked")?;
+            writer.context("a writer of the workload panicked")??;
         }
         Ok(self.report())
     }
@@ -200,36 +207,46 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, shared: Arc<Shared>) {
+    async fn run(mut self, shared: Arc<Shared>) -> Result<()> {
+        if self.is_first {
+            for (kind, _) in self.kinds() {
+                self.until_it_succeeds(kind, &shared).await?;
+            }
+        }
         let mut next = Instant::now();
         while !shared.stop.load(Ordering::Relaxed) {
             if let Some(pause) = self.pause {
                 next += pause;
                 sleep_until(next).await;
             }
-            let (kind, outcome) = self.step().await;
-            if outcome
-                .as_ref()
-                .is_err_and(|error| code_of(error).starts_with("connection"))
-            {
-                // There is no primary for the moment. Without a pause, thousands of failures would be counted.
-                sleep(Duration::from_millis(100)).await;
+            let kind = self.draw();
+            // The outcome is counted.
+            let _ = self.step(kind, &shared).await;
+        }
+        Ok(())
+    }
+
+    async fn until_it_succeeds(&mut self, kind: Kind, shared: &Shared) -> Result<()> {
+        for _ in 1..OPENING_ATTEMPTS {
+            if self.step(kind, shared).await.is_ok() {
+                return Ok(());
             }
-            shared.count(kind, &outcome);
         }
+        let last = self.step(kind, shared).await;
+        last.with_context(|| format!("{kind:?} failed {OPENING_ATTEMPTS} times in the workload"))
     }
 
-    async fn step(&mut self) -> (&'static str, Result<()>) {
-        match self.rng.gen_range(0..100) {
-            0..12 if self.spec.transactions => self.transaction().await,
-            12..24 if self.does_ddl() => self.ddl().await,
-            24..28 if self.server >= ServerVersion(5, 0) => self.series().await,
-            _ => self.crud().await,
+    async fn step(&mut self, kind: Kind, shared: &Shared) -> Result<()> {
+        let outcome = self.perform(kind).await;
+        if outcome
+            .as_ref()
+            .is_err_and(|error| code_of(error).starts_with("connection"))
+        {
+            // There is no primary for the moment. Without a pause, thousands of failures would be counted.
+            sleep(Duration::from_millis(100)).await;
         }
-    }
-
-    fn does_ddl(&self) -> bool {
-        self.spec.ddl && self.is_first
+        shared.count(kind, &outcome);
+        outcome
     }
 
     fn database(&mut self) -> Database {

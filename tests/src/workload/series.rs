@@ -1,6 +1,6 @@
 //! Time-series collections, in which the server combines measurements into buckets.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use bson::{DateTime, Document, doc};
 use rand::Rng;
 
@@ -16,32 +16,19 @@ pub fn create_series() -> Document {
 }
 
 impl Writer {
-    pub(super) async fn series(&mut self) -> (&'static str, Result<()>) {
+    pub(super) async fn measure(&mut self) -> Result<()> {
         let database = self.database();
-        if self.does_ddl() && self.chance(0.05) {
-            return (
-                "drop series",
-                database.collection::<Document>(SERIES).drop().await.map_err(Into::into),
-            );
+        if self.spec.ddl {
+            // An insert would create an ordinary collection of that name.
+            let names = database.list_collection_names().await?;
+            ensure!(names.iter().any(|name| name == SERIES), "the series is dropped");
         }
-        if self.does_ddl() && self.chance(0.3) {
-            let create = create_series();
-            return (
-                "create series",
-                database.run_command(create).await.map(drop).map_err(Into::into),
-            );
-        }
-        if !self.spec.ddl
-            || database
-                .list_collection_names()
-                .await
-                .is_ok_and(|names| names.iter().any(|n| n == SERIES))
-        {
-            let measurements: Vec<_> = (0..self.rng.gen_range(1..6)).map(|_| self.measurement()).collect();
-            let inserted = database.collection::<Document>(SERIES).insert_many(measurements).await;
-            return ("measure", inserted.map(drop).map_err(Into::into));
-        }
-        self.crud().await
+        let measurements: Vec<_> = (0..self.rng.gen_range(1..6)).map(|_| self.measurement()).collect();
+        database
+            .collection::<Document>(SERIES)
+            .insert_many(measurements)
+            .await?;
+        Ok(())
     }
 
     fn measurement(&mut self) -> Document {

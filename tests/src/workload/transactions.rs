@@ -12,27 +12,22 @@ use super::Writer;
 use super::documents::{document, id, modifiers};
 
 impl Writer {
-    pub(super) async fn transaction(&mut self) -> (&'static str, Result<()>) {
-        let mut session = match self.client.start_session().await {
-            Ok(session) => session,
-            Err(error) => return ("transaction", Err(error.into())),
-        };
+    pub(super) async fn transaction(&mut self, commits: bool) -> Result<()> {
+        let mut session = self.open_transaction().await?;
+        match commits {
+            true => Ok(session.commit_transaction().await?),
+            false => Ok(session.abort_transaction().await?),
+        }
+    }
+
+    async fn open_transaction(&mut self) -> Result<ClientSession> {
+        let mut session = self.client.start_session().await?;
         if let Err(error) = self.statements(&mut session).await {
             // The server may have aborted it already, so an error of the abort has no meaning.
             let _ = session.abort_transaction().await;
-            return ("transaction", Err(error));
+            return Err(error);
         }
-        if self.spec.prepared && self.chance(0.25) {
-            return self.decide_prepared(&mut session).await;
-        }
-        if self.chance(0.85) {
-            ("transaction", session.commit_transaction().await.map_err(Into::into))
-        } else {
-            (
-                "aborted transaction",
-                session.abort_transaction().await.map_err(Into::into),
-            )
-        }
+        Ok(session)
     }
 
     async fn statements(&mut self, session: &mut ClientSession) -> Result<()> {
@@ -61,7 +56,8 @@ impl Writer {
     }
 
     /// Prepares the transaction as a shard would, waits while others write, and then commits or aborts.
-    async fn decide_prepared(&mut self, session: &mut ClientSession) -> (&'static str, Result<()>) {
+    pub(super) async fn prepared_transaction(&mut self, commits: bool) -> Result<()> {
+        let session = &mut self.open_transaction().await?;
         let admin = self.client.database("admin");
         // Waiting for a majority might never end: it needs a flush of the journal. Another writer that waits for the global
         // lock blocks that flush, and itself waits for this transaction.
@@ -74,27 +70,16 @@ impl Writer {
             Ok(time) => time,
             Err(error) => {
                 let _ = session.abort_transaction().await;
-                return ("prepared transaction", Err(error));
+                return Err(error);
             }
         };
         tokio::time::sleep(Duration::from_millis(self.rng.gen_range(0..200))).await;
         // The driver does not support prepared transactions, so the decision is sent as a command.
-        let (kind, command) = if self.chance(0.6) {
-            (
-                "prepared transaction",
-                doc! { "commitTransaction": 1, "commitTimestamp": time },
-            )
-        } else {
-            ("aborted prepared transaction", doc! { "abortTransaction": 1 })
+        let command = match commits {
+            true => doc! { "commitTransaction": 1, "commitTimestamp": time },
+            false => doc! { "abortTransaction": 1 },
         };
-        (
-            kind,
-            admin
-                .run_command(command)
-                .session(&mut *session)
-                .await
-                .map(drop)
-                .map_err(Into::into),
-        )
+        admin.run_command(command).session(session).await?;
+        Ok(())
     }
 }

@@ -20,7 +20,7 @@ async fn lose_the_leader(trio: &mut ThreeDaemons) -> Result<usize> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_dies_between_asked_and_sealed_changes_nothing() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, "6.0.5", 2).await?;
+    let cluster = Cluster::start(&env, 2).await?;
     let mut router = cluster.router().await?;
     let bank = Bank { shards: 2, each: 3 };
     bank.open(&mut router).await?;
@@ -54,8 +54,8 @@ async fn a_leader_that_dies_between_asked_and_sealed_changes_nothing() -> Result
     // The leader is killed when the cluster time is known and a transaction delays the checkpoint.
     let (from, to) = (0, 3);
     let mut transfer = Transaction::default();
-    transfer.run(&mut router, NS, from, &add(from, -30)).await?;
-    transfer.run(&mut router, NS, to, &add(to, 30)).await?;
+    transfer.run(&mut router, NS, &add(from, -30)).await?;
+    transfer.run(&mut router, NS, &add(to, 30)).await?;
     let commit = transfer.prepare(&mut router).await?;
     let (id, _) = ask(trio.commands()).await?;
     let show = ["snapshot", "show", "shop", &id];

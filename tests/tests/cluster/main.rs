@@ -26,7 +26,7 @@ async fn protected(env: &TestEnvironment, source: &ReplicaSet, agents: usize) ->
 }
 
 async fn quiet_source(env: &TestEnvironment) -> Result<ReplicaSet> {
-    env.replica_set(ReplicaSetSpec::single("6.0.5").not_replayable()).await
+    env.replica_set(ReplicaSetSpec::single().not_replayable()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,6 +117,7 @@ async fn without_a_majority_nothing_changes_and_everything_heals() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_is_drained_removed_and_one_that_lost_its_disk_is_replaced() -> Result<()> {
     let env = TestEnvironment::new().await?;
+    env.expect_error("this node was removed from its cluster");
     let source = quiet_source(&env).await?;
     let mut trio = protected(&env, &source, 1).await?;
     trio.until_complete().await?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::filler_data::{self, Churn};
 use headwater_tests::{LogWatch, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, verification};
 
@@ -11,10 +12,9 @@ use crate::faults::Fault;
 /// Daemons that flush after every mebibyte, and log every step.
 async fn talkative(env: &TestEnvironment) -> Result<ThreeDaemons> {
     let headwater = env.headwater()?;
-    let headwater = headwater.with_env("HEADWATER_HEAD_MEMTABLE_BUDGET", "1MiB").with_env(
-        "HEADWATER_LOG",
-        "info,openraft=warn,actix_server=warn,headwater_actors=debug",
-    );
+    let headwater = headwater
+        .with_env("HEADWATER_HEAD_MEMTABLE_BUDGET", "1MiB")
+        .with_env("HEADWATER_LOG", VERBOSE_LOG);
     ThreeDaemons::start_gated(headwater, 3).await
 }
 
@@ -59,7 +59,7 @@ async fn struck(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_lost_in_any_phase_of_an_initial_sync_is_followed_by_another() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single("6.0.5")).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(31).rate(60)).await?;
     let mut trio = talkative(&env).await?;
@@ -85,7 +85,7 @@ async fn an_owner_lost_in_any_phase_of_an_initial_sync_is_followed_by_another() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_lost_in_flush_compaction_snapshot_or_restore_is_followed_by_another() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single("6.0.5")).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
     let mut trio = talkative(&env).await?;
     let uri = source.uri();
@@ -114,9 +114,7 @@ async fn an_owner_lost_in_flush_compaction_snapshot_or_restore_is_followed_by_an
     let end = source.mark("end").await?;
     trio.until_applied(end).await?;
 
-    let target = env
-        .replica_set(ReplicaSetSpec::single("6.0.5").not_replayable())
-        .await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let seen = watches(&trio)?;
     let (at, to) = (end.to_string(), target.uri());
     let arguments = [

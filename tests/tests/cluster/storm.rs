@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, versions};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
@@ -15,11 +15,11 @@ use crate::protected;
 /// Number of faults in a test, unless `HEADWATER_FAULTS` sets another.
 const FAULTS: usize = 12;
 
-async fn a_storm_is_weathered(version: &str, seed: u64) -> Result<()> {
+async fn a_storm_is_weathered(seed: u64) -> Result<()> {
     let faults: usize = std::env::var("HEADWATER_FAULTS").map_or(Ok(FAULTS), |text| text.parse())?;
     let instants = if faults > FAULTS { 10 } else { 2 };
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single(version)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(60)).await?;
     workload.reach(300).await?;
     let mut trio = protected(&env, &source, 2).await?;
@@ -33,14 +33,14 @@ async fn a_storm_is_weathered(version: &str, seed: u64) -> Result<()> {
         sleep(Duration::from_millis(random.gen_range(100..1500))).await;
         let fault = Fault::draw(&trio, &mut random).await;
         let lasts = Duration::from_millis(random.gen_range(200..4500));
-        eprintln!("{version}: fault {} of {faults}: {fault}, for {lasts:?}", number + 1);
+        eprintln!("fault {} of {faults}: {fault}, for {lasts:?}", number + 1);
         fault.begin(&mut trio).await.with_context(|| trio.logs())?;
         sleep(lasts).await;
         fault.end(&mut trio).await.with_context(|| trio.logs())?;
         *counts.entry(fault.kind()).or_default() += 1;
         trio.require_running()?;
     }
-    eprintln!("{version}: weathered {counts:?}");
+    eprintln!("weathered {counts:?}");
     trio.until_whole().await?;
     trio.until_complete().await?;
     let done = workload.report().total();
@@ -51,10 +51,8 @@ async fn a_storm_is_weathered(version: &str, seed: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes three minutes"]
 async fn a_storm_of_kills_and_freezes_loses_nothing() -> Result<()> {
-    for (n, version) in versions().iter().take(1).enumerate() {
-        let seed = std::env::var("HEADWATER_SEED").map_or(Ok(71 + n as u64), |text| text.parse())?;
-        a_storm_is_weathered(version, seed).await?;
-    }
-    Ok(())
+    let seed = std::env::var("HEADWATER_SEED").map_or(Ok(71), |text| text.parse())?;
+    a_storm_is_weathered(seed).await
 }

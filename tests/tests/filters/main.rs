@@ -11,7 +11,7 @@ use headwater_query::{Collation, Sort};
 use headwater_tests::TestEnvironment;
 
 use generator::{CLAUSE_OPERATORS, FIELD_OPERATORS, Generator, LOCALES, document};
-use oracle::{Oracle, Outcome, raw};
+use oracle::{Oracle, Outcome, WITH_ICU_57, raw};
 
 const DOCUMENTS: usize = 40;
 const QUESTIONS_PER_COLLECTION: usize = 250;
@@ -114,7 +114,7 @@ async fn every_accepted_character_is_collated_as_by_a_server() -> Result<()> {
     collations.extend((0..10 * scale()).map(|_| generator.collation()));
 
     let env = TestEnvironment::new().await?;
-    let mut oracle = Oracle::start(&env).await?;
+    let mut oracle = Oracle::of(&env, WITH_ICU_57).await?;
     oracle
         .load(
             texts
@@ -147,9 +147,16 @@ async fn unusual_questions_are_answered_or_refused_as_by_a_server() -> Result<()
     ] {
         documents.push(document(text));
     }
+    let mut of_icu = Oracle::of(&env, WITH_ICU_57).await?;
+    of_icu.load(documents.clone()).await?;
     oracle.load(documents).await?;
     for question in include_str!("unusual.txt").lines() {
+        let oracle = if question.contains("57.1") {
+            &mut of_icu
+        } else {
+            &mut oracle
+        };
         oracle.compare(&document(&format!("{{{question}}}"))).await?;
     }
-    oracle.finish()
+    oracle.finish().and(of_icu.finish())
 }

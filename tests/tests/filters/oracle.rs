@@ -8,7 +8,9 @@ use headwater_tests::wire::Wire;
 use headwater_tests::{Mongod, MongodSpec, TestEnvironment};
 
 /// Versions disagree with each other in a few cases (`docs/FILTERS.md`), so the crate follows one of them.
-const VERSION: &str = "6.0.27";
+const VERSION: &str = "6.0";
+/// The server for collations. It has ICU 57.1 like all of MongoDB's own builds; conda-forge links 6.0 and 7.0 to a newer one.
+pub const WITH_ICU_57: &str = "8.0";
 const DB: &str = "filters";
 
 /// The bytes of the documents, or why the question was refused.
@@ -37,7 +39,11 @@ pub struct Oracle {
 impl Oracle {
     pub async fn start(env: &TestEnvironment) -> Result<Oracle> {
         let version = std::env::var("HEADWATER_FILTERS_VERSION").unwrap_or(VERSION.to_owned());
-        let mongod = env.mongod(MongodSpec::new(&version)).await?;
+        Oracle::of(env, &version).await
+    }
+
+    pub async fn of(env: &TestEnvironment, release: &str) -> Result<Oracle> {
+        let mongod = env.mongod(MongodSpec::default().release(release)).await?;
         let wire = Wire::connect(&mongod.address()).await?;
         Ok(Oracle {
             mongod,
@@ -92,7 +98,7 @@ impl Oracle {
 
     /// Fails with the shortest differences, if there are any.
     pub fn finish(mut self) -> Result<()> {
-        let (count, version) = (self.differences.len(), &self.mongod.spec().version);
+        let (count, version) = (self.differences.len(), &self.mongod.spec().release);
         self.differences.sort_by_key(String::len);
         self.differences.truncate(25);
         ensure!(

@@ -8,8 +8,8 @@ use headwater_tests::verification::{comes_back, compare, restored, until_complet
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, replay, until};
 use mongodb::Client;
 
+use super::begin_with;
 use super::proxy::Gates;
-use super::{VERSION, begin_with};
 
 /// More data than fit between a cursor and the service, so that the cursor stays open while slices wait. These documents
 /// compress well, so the first four slices take 100 MiB of them, and the queues before them about 20 MiB.
@@ -59,7 +59,7 @@ async fn until_open(source: &ReplicaSet, names: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn collections_that_go_elsewhere_under_the_cursor_that_reads_them_come_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let client = source.client();
     for name in ["renamed", "dropped", "moved"] {
         fill(client, name).await?;
@@ -101,7 +101,7 @@ async fn collections_that_go_elsewhere_under_the_cursor_that_reads_them_come_bac
         .delete_many(doc! { "_id": { "$lt": 1000 } })
         .await?;
     comes_back(&env, &headwater, &source).await?;
-    let target = restored(&env, &headwater, VERSION, &middle.to_string()).await?;
+    let target = restored(&env, &headwater, &middle.to_string()).await?;
     let model = replay::to(&env, &source, middle).await?;
     compare(model.client(), target.client(), "the end of the initial sync").await
 }

@@ -2,6 +2,7 @@
 //! source, and a restore must equal the source. The same for collections that are renamed during the scan.
 
 mod cursors;
+mod field_order;
 mod proxy;
 
 use std::time::Duration;
@@ -13,7 +14,6 @@ use headwater_tests::{Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, TestEnvir
 use mongodb::{Client, Collection};
 use proxy::{Gates, Proxy};
 
-const VERSION: &str = "6.0.5";
 const ASKING: &str = "asking the source for documents the scan missed";
 
 /// Begins an initial sync that misses documents, and returns a watch once the scan is running. The end of the scan is held
@@ -119,7 +119,7 @@ async fn fates(client: &Client, collection: &Collection<Document>) -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn documents_that_the_scan_missed_are_fetched_whatever_became_of_them() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single(VERSION)).await?;
+    let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let database = source.client().database("holes");
     let collated = doc! { "create": "collated", "collation": { "locale": "en", "strength": 2 } };
     database.run_command(collated).await?;
@@ -149,7 +149,7 @@ async fn documents_that_the_scan_missed_are_fetched_whatever_became_of_them() ->
     }
     comes_back(&env, &headwater, &source).await?;
     until_stored(&headwater, middle).await?;
-    let target = restored(&env, &headwater, VERSION, &middle.to_string()).await?;
+    let target = restored(&env, &headwater, &middle.to_string()).await?;
     let model = replay::to(&env, &source, middle).await?;
     compare(model.client(), target.client(), "the end of the initial sync").await
 }
@@ -159,9 +159,7 @@ async fn documents_that_the_scan_missed_are_fetched_whatever_became_of_them() ->
 async fn many_large_missing_documents_are_fetched_and_fetched_again_after_kills() -> Result<()> {
     const HOLES: i32 = 24;
     let env = TestEnvironment::new().await?;
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let large: Collection<Document> = source.client().database("holes").collection("large");
     for n in 0..HOLES {
         // Slices are sorted, and a daemon refuses an empty one. So a document that stays comes before each that is removed.

@@ -15,6 +15,8 @@ use tokio::sync::watch;
 /// Which requests the proxy passes on. Others wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Gates {
+    /// Whether the answer to the begin of the initial sync waits, and with it the scan.
+    pub holds_scan: bool,
     /// Whether only the first slice of each part is passed on.
     pub first_slices_only: bool,
     /// Whether the end of the scan is passed on.
@@ -111,6 +113,9 @@ async fn forward(mut agent: TcpStream, service: &str, mut gates: watch::Receiver
     service.write_all(&body).await?;
     let mut answer = Vec::new();
     service.read_to_end(&mut answer).await?;
+    if path.ends_with("/sync/begin") {
+        gates.wait_for(|gates| !gates.holds_scan).await?;
+    }
     agent.write_all(&answer).await?;
     agent.shutdown().await?;
     Ok(())

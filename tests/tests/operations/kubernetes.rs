@@ -11,7 +11,7 @@ use headwater_tests::{Headwater, Process, ReplicaSetSpec, TestEnvironment, Workl
 use serde_json::Value;
 
 use crate::doctor::{doctor, has};
-use crate::{VERSION, private_file, workspace};
+use crate::{private_file, workspace};
 
 /// A StatefulSet or a Deployment.
 struct Pods {
@@ -113,7 +113,7 @@ async fn a_rolling_update_and_a_lost_volume_keep_the_backup_running() -> Result<
     daemons.terminate(&mut early).await?;
     let mut running = [daemons.start(0)?, daemons.start(1)?, daemons.start(2)?];
     let (source, _) = tokio::try_join!(
-        env.replica_set(ReplicaSetSpec::single(VERSION).not_replayable()),
+        env.replica_set(ReplicaSetSpec::single().not_replayable()),
         futures::future::try_join_all((0..3).map(|pod| daemons.until_available(pod))),
     )?;
     // Every daemon registers its own key a moment after it is ready.

@@ -15,7 +15,6 @@ use bson::doc;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data};
 
-const VERSION: &str = "6.0.5";
 /// Part of every password in these tests.
 const SECRET: &str = "s3cr3t";
 
@@ -42,9 +41,7 @@ fn master_keys(folder: &Path, digit: &str) -> Result<String> {
 
 /// Starts daemon and agent, and backs up a new source that has a login, with encryption.
 async fn back_up(env: &TestEnvironment, headwater: &mut Headwater) -> Result<ReplicaSet> {
-    let source = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let user = doc! { "createUser": "backup", "pwd": SECRET, "roles": ["backup", "clusterMonitor"] };
     source.client().database("admin").run_command(user).await?;

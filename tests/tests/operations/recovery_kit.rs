@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use headwater_tests::verification::{compare, restored, until_stored};
 use headwater_tests::{Headwater, Process, S3, TestEnvironment, until};
 
-use crate::{VERSION, back_up, is_private, master_keys, private_file};
+use crate::{back_up, is_private, master_keys, private_file};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()> {
@@ -48,6 +48,7 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     ensure!(lost.json(&export).await?["deployments"][0] == "default");
     ensure!(is_private(&kit)? && is_private(&kit.join("master.keys"))?);
     ensure!(lost.run(export).await?.code == 5, "a kit is never overwritten");
+    std::fs::copy(lost.log("daemon"), env.path().join("lost.log"))?;
     drop(lost);
     std::fs::remove_dir_all(machine)?;
 
@@ -74,6 +75,6 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
         Ok((new.run(["timeline"]).await?.code == 0).then_some(()))
     })
     .await?;
-    let target = restored(&env, &new, VERSION, &end.to_string()).await?;
+    let target = restored(&env, &new, &end.to_string()).await?;
     compare(source.client(), target.client(), "the drill").await
 }

@@ -44,7 +44,10 @@ async fn a_bundle_is_shown_first_and_has_no_secret() -> Result<()> {
         ("/nodes/0/settings", "Authorization"),
         ("/nodes/0/metrics", "headwater_lag_seconds"),
         ("/nodes/0/system", env!("CARGO_PKG_VERSION")),
-        ("/status/replica_sets", crate::VERSION),
+        (
+            "/status/replica_sets",
+            xtask::mongod::version(&xtask::mongod::default_release())?,
+        ),
         ("/deployments/0/name", "default"),
         ("/restores", "[]"),
         ("/doctor", "k1 opens default"),

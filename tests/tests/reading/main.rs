@@ -14,8 +14,6 @@ use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use mongodb::{Collection, Database};
 use serde_json::Value;
 
-const VERSION: &str = "6.0.5";
-
 /// A source with `shop.orders`, and its encrypted backup.
 struct Shop {
     headwater: Headwater,
@@ -26,9 +24,7 @@ struct Shop {
 
 impl Shop {
     async fn start(env: &TestEnvironment, count: i32) -> Result<Shop> {
-        let source = env
-            .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-            .await?;
+        let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
         let db = source.client().database("shop");
         let orders = db.collection("orders");
         let order =

@@ -72,9 +72,7 @@ async fn a_rewind_undoes_what_is_chosen_and_can_be_undone() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let other = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable())
-        .await?;
+    let other = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     other.client().database("shop").create_collection("orders").await?;
     let shop = Shop::start(&env, 1500).await?;
     let (headwater, orders) = (&shop.headwater, &shop.orders);
@@ -134,14 +132,51 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
     let (report, ()) = futures::try_join!(ask(headwater, &rewind), application)?;
     assert_eq!((&report["written"], &report["skipped"]), (&json!(2), &json!(2)));
     assert_eq!(orders.count_documents(doc! { "paid": true }).await?, 2);
+    Ok(())
+}
 
-    // The command that `changes` prints works as it stands.
+/// A burst includes what applications wrote in its seconds, and a rewind would take that back too.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_that_is_advised_writes_to_the_source() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let shop = Shop::start(&env, 30).await?;
+    let (headwater, orders) = (&shop.headwater, shop.db.collection::<Document>("orders"));
     let since = shop.mark().await?;
+    orders
+        .update_many(doc! {}, doc! { "$set": { "tier": "wrong" } })
+        .await?;
+    orders
+        .update_one(doc! { "_id": 1 }, doc! { "$inc": { "logins": 1 } })
+        .await?;
     orders.delete_one(doc! { "_id": 9 }).await?;
     shop.mark().await?;
-    let shown = text(headwater, &format!("changes --since {since}")).await?;
-    let (_, undo) = shown.rsplit_once("headwater ").unwrap();
-    text(headwater, &format!("{} --yes", undo.replace("URI", &shop.source.uri()))).await?;
-    assert_eq!(orders.count_documents(doc! {}).await?, 1501);
+    let rewind = format!(
+        "rewind default --ns shop.orders --to {since} --only deleted --yes --to-uri {}",
+        shop.source.uri()
+    );
+    for (command, wanted) in [
+        (
+            format!("changes --since {since} --op update"),
+            &["query", "diff", "restore"][..],
+        ),
+        (
+            format!("changes --since {since} --op delete"),
+            &["query", "diff", "restore"],
+        ),
+        (rewind, &["diff"]),
+    ] {
+        let shown = text(headwater, &command).await?;
+        let advised: Vec<&str> = shown
+            .lines()
+            .filter_map(|line| Some(line.split_once("headwater ")?.1))
+            .collect();
+        let names: Vec<&str> = advised.iter().filter_map(|line| line.split(' ').next()).collect();
+        assert_eq!(names, wanted, "{shown}");
+        for line in advised {
+            assert!(!line.contains("--to-uri"), "{line}");
+            let dump = env.new_folder("dump")?.display().to_string();
+            text(headwater, &line.replace("./dump", &dump)).await?;
+        }
+    }
     Ok(())
 }

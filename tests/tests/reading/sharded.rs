@@ -25,7 +25,7 @@ async fn mark(headwater: &Headwater, router: &mut Router) -> Result<(String, Val
 #[tokio::test(flavor = "multi_thread")]
 async fn orphans_and_migrations_do_not_show() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let cluster = Cluster::start(&env, VERSION, 2).await?;
+    let cluster = Cluster::start(&env, 2).await?;
     let mut router = cluster.router().await?;
     router.create_database("bank", "sh0").await?;
     router.shard_collection(ACCOUNTS, "k").await?;
@@ -36,7 +36,7 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
     for id in 0..10_i64 {
         let k = if id % 2 == 0 { id } else { -id };
         router
-            .insert(ACCOUNTS, k, doc! { "_id": id, "k": k, "balance": 100 })
+            .insert(ACCOUNTS, doc! { "_id": id, "k": k, "balance": 100 })
             .await?;
     }
     let orphan = doc! { "_id": 2_i64, "k": 2_i64, "balance": 999 };
@@ -56,12 +56,12 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
     for (k, amount) in [(2_i64, 5), (-7, -5)] {
         let update =
             doc! { "update": "accounts", "updates": [{ "q": { "k": k }, "u": { "$inc": { "balance": amount } } }] };
-        transfer.run(&mut router, ACCOUNTS, k, &update).await?;
+        transfer.run(&mut router, ACCOUNTS, &update).await?;
     }
     transfer.commit(&mut router).await?;
     router.move_chunk(ACCOUNTS, -7, "sh1").await?;
     let delete = doc! { "delete": "accounts", "deletes": [{ "q": { "k": -7_i64 }, "limit": 1 }] };
-    router.versioned(ACCOUNTS, -7, &delete).await?;
+    router.run("bank", delete).await?;
     let second = mark(headwater, &mut router).await?;
 
     let changes = ask(headwater, &format!("changes --since {}", first.0)).await?;
@@ -100,7 +100,7 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
     let rewind = format!(
         "rewind bank --ns {ACCOUNTS} --to {} --to-uri {}",
         first.0,
-        cluster.uri()
+        cluster.config().uri()
     );
     refused(headwater, &rewind, 5, "name a mongos").await
 }

@@ -7,7 +7,7 @@ use headwater_tests::{Cluster, Headwater, TestEnvironment, until};
 use mongodb::Client;
 use serde_json::{Value, json};
 
-use crate::steps::{as_user, create_series, measure, require_login, restore, run, shown, single};
+use crate::steps::{as_user, create_series, measure, require_login, restore, run, shown, single, until_status_has};
 
 const NAMES: [&str; 5] = [
     "other.plain",
@@ -69,7 +69,7 @@ async fn snapshot(headwater: &Headwater) -> Result<String> {
 /// Gives every member access control and a user with these roles. Returns the flags that name the members as targets.
 async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&str]) -> Result<Vec<String>> {
     let mut roles = roles.to_vec();
-    if !cluster.config().version().starts_with("7.") {
+    if !cluster.config().release().starts_with("7.") {
         roles.push("directShardOperations");
     }
     let uri = require_login(env, cluster.config_mut(), &roles).await?;
@@ -83,8 +83,8 @@ async fn require_logins(env: &TestEnvironment, cluster: &mut Cluster, roles: &[&
 
 /// Starts a mongos, adds the shards and stops the balancer.
 async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Client)> {
-    let mongos = Mongos::start(env, cluster.config()).await?;
-    let client = Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
+    let mongos = Mongos::start(cluster.config(), &env.new_folder("mongos")?).await?;
+    let client = Client::with_uri_str(as_user(&mongos.uri(), "root")).await?;
     for shard in cluster.shards() {
         let address = format!("{}/{}", shard.name(), shard.member(0).address());
         run(&client, "admin", doc! { "addShard": address }).await?;
@@ -97,7 +97,7 @@ async fn join(env: &TestEnvironment, cluster: &Cluster) -> Result<(Mongos, Clien
 async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<()> {
     let (shards, second) = if has_config_shard { (1, "config") } else { (2, "sh1") };
     let env = TestEnvironment::new().await?;
-    let mut cluster = Cluster::apart(&env, version, shards).await?;
+    let mut cluster = Cluster::apart(&env, shards, single(version)).await?;
     require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
     let (mongos, ref client) = join(&env, &cluster).await?;
     insert(client, "other", "plain", 0..10).await?;
@@ -110,7 +110,7 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     .await?;
     let mut headwater = env.headwater()?;
     headwater
-        .start_quickstart(&as_user(mongos.uri(), "headwater"), "default")
+        .start_quickstart(&as_user(&mongos.uri(), "headwater"), "default")
         .await?;
     let before = snapshot(&headwater).await?;
     if has_config_shard {
@@ -120,7 +120,7 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     if has_config_shard {
         // A move of a collection lasts five minutes by default.
         let hurry = doc! { "setParameter": 1, "reshardingMinimumOperationDurationMillis": 0 };
-        let config = Client::with_uri_str(as_user(&cluster.uri(), "root")).await?;
+        let config = Client::with_uri_str(as_user(&cluster.config().uri(), "root")).await?;
         run(&config, "admin", hurry).await?;
         run(
             client,
@@ -153,13 +153,13 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
     }
     drop(merged);
 
-    let mut new = Cluster::apart(&env, version, shards).await?;
+    let mut new = Cluster::apart(&env, shards, single(version)).await?;
     let targets = require_logins(&env, &mut new, &["restore", "readWriteAnyDatabase", "clusterAdmin"]).await?;
     let mut arguments = vec!["restore", "default", "--at", &at, "--with-users", "--yes"];
     arguments.extend(targets.iter().map(String::as_str));
     let done = headwater.json(&arguments).await?;
-    let mongos = Mongos::start(&env, new.config()).await?;
-    let client = &Client::with_uri_str(as_user(mongos.uri(), "root")).await?;
+    let mongos = Mongos::start(new.config(), &env.new_folder("mongos")?).await?;
+    let client = &Client::with_uri_str(as_user(&mongos.uri(), "root")).await?;
     assert_eq!(shown(client, &NAMES).await?, wanted);
     assert_eq!(
         run(client, "admin", doc! { "usersInfo": "ann" })
@@ -197,24 +197,42 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_7_0_comes_back() -> Result<()> {
-    a_cluster_comes_back("7.0.34", false).await
+    a_cluster_comes_back("7.0", false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_8_0_comes_back_with_its_config_shard() -> Result<()> {
-    a_cluster_comes_back("8.0.23", true).await
+    a_cluster_comes_back("8.0", true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_cluster_of_8_3_comes_back_with_its_config_shard() -> Result<()> {
-    a_cluster_comes_back("8.3.7", true).await
+    a_cluster_comes_back("8.3", true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_of_8_0_that_refuses_direct_reads_is_reported_with_the_missing_role() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("directShardOperations");
+    let mut cluster = Cluster::apart(&env, 2, single("8.0")).await?;
+    let roles = ["backup", "clusterMonitor"];
+    require_login(&env, cluster.config_mut(), &roles).await?;
+    for shard in 0..2 {
+        require_login(&env, cluster.shard_mut(shard), &roles).await?;
+    }
+    let (mongos, ref client) = join(&env, &cluster).await?;
+    insert(client, "shop", "plain", 0..10).await?;
+    let mut headwater = env.headwater()?;
+    headwater
+        .start_quickstart(&as_user(&mongos.uri(), "headwater"), "default")
+        .await?;
+    until_status_has(&headwater, r#"role: "directShardOperations""#).await
 }
 
 async fn a_collection_is_rewound(version: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut cluster = Cluster::apart(&env, version, 2).await?;
+    let mut cluster = Cluster::apart(&env, 2, single(version)).await?;
     require_logins(&env, &mut cluster, &["backup", "clusterMonitor"]).await?;
     let (mongos, ref client) = join(&env, &cluster).await?;
     fill(client, "sh1").await?;
@@ -231,7 +249,7 @@ async fn a_collection_is_rewound(version: &str) -> Result<()> {
         .await?;
     let mut headwater = env.headwater()?;
     headwater
-        .start_quickstart(&as_user(mongos.uri(), "headwater"), "default")
+        .start_quickstart(&as_user(&mongos.uri(), "headwater"), "default")
         .await?;
     let (before, sound) = (snapshot(&headwater).await?, shown(client, &["shop.orders"]).await?);
 
@@ -249,7 +267,7 @@ async fn a_collection_is_rewound(version: &str) -> Result<()> {
     let found = headwater.json(&["diff", "--from", &before, "--to", "source"]).await?;
     let wanted = json!([{ "namespace": "shop.orders", "added": 5, "removed": 20, "changed": 21, "definition": [] }]);
     assert_eq!(found["collections"], wanted);
-    let uri = as_user(mongos.uri(), "root");
+    let uri = as_user(&mongos.uri(), "root");
     let rewind = [
         "rewind",
         "default",
@@ -289,11 +307,11 @@ async fn a_collection_is_rewound(version: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_collection_is_rewound_through_a_mongos_of_7_0() -> Result<()> {
-    a_collection_is_rewound("7.0.34").await
+    a_collection_is_rewound("7.0").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "repeats a test on another version of MongoDB"]
 async fn a_collection_is_rewound_through_a_mongos_of_8_3() -> Result<()> {
-    a_collection_is_rewound("8.3.7").await
+    a_collection_is_rewound("8.3").await
 }

@@ -1,22 +1,23 @@
-//! Agent and loader with doubles of 7.0, 8.0 and 9.0.
+//! Agent and loader with doubles of 9.0 and of an unknown version.
 
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use bson::{Document, doc};
-use headwater_tests::verification::{compare, position, set_of, until_complete};
+use bson::{Bson, Document, doc};
+use headwater_tests::verification::{compare, position, restored_on, set_of, until_complete};
 use headwater_tests::wire::first_batch;
-use headwater_tests::{TestEnvironment, until};
+use headwater_tests::{Scope, TestEnvironment, contents, until};
+use mongodb::Client;
 use parking_lot::Mutex;
 
-use crate::double::{Double, batch, refusal, results, text};
+use crate::double::{Double, refusal, results, text};
 use crate::steps::{
     create_series, equals_source, measure, protected, restore, run, shown, single, stored, try_restore,
     until_status_has,
 };
 
 /// Creates a collection with a validator of this level, and with indexes that compare bytes although it has a collation.
-async fn create_names(double: &Double, level: &str) -> Result<()> {
+async fn create_names(client: &Client, level: &str) -> Result<()> {
     for command in [
         doc! {
             "create": "names", "collation": { "locale": "en", "strength": 2 },
@@ -28,13 +29,29 @@ async fn create_names(double: &Double, level: &str) -> Result<()> {
         ] },
         doc! { "insert": "names", "documents": [{ "_id": 1, "a": "x" }, { "_id": 2, "a": "X" }] },
     ] {
-        run(&double.client, "shop", command).await?;
+        run(client, "shop", command).await?;
     }
     Ok(())
 }
 
-async fn options(double: &Double, name: &str) -> Result<Document> {
-    let items = first_batch(&run(&double.client, "shop", doc! { "listCollections": 1 }).await?)?;
+/// Compares two servers whose versions of ICU may differ: a restore gives every collation that of its target.
+async fn equals_but_for_icu(source: &Client, target: &Client) -> Result<()> {
+    let read = async |client| {
+        let mut contents = contents::read(client, Scope::Users).await?;
+        for collection in contents.collections.values_mut() {
+            for definition in collection.indexes.values_mut().chain([&mut collection.options]) {
+                if let Some(Bson::Document(collation)) = definition.get_mut("collation") {
+                    collation.remove("version");
+                }
+            }
+        }
+        anyhow::Ok(contents)
+    };
+    read(source).await?.require_equal(&read(target).await?)
+}
+
+async fn options(client: &Client, name: &str) -> Result<Document> {
+    let items = first_batch(&run(client, "shop", doc! { "listCollections": 1 }).await?)?;
     let item = items.iter().find(|item| text(item, "name") == name);
     Ok(item
         .with_context(|| format!("{name} is not in {items:?}"))?
@@ -45,8 +62,8 @@ async fn options(double: &Double, name: &str) -> Result<Document> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_9_0_goes_into_9_0_and_on_request_into_8_0() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let (source, target) = tokio::try_join!(Double::start(&env, (9, 0)), Double::start(&env, (8, 0)))?;
-    create_names(&source, "constraint").await?;
+    let (source, target) = tokio::try_join!(Double::start(&env, "9.0"), env.replica_set(single("8.0")))?;
+    create_names(&source.client, "constraint").await?;
     create_series(&source.client, "scanned").await?;
     let mut headwater = env.headwater()?;
     headwater.start_daemon().await?;
@@ -69,33 +86,46 @@ async fn a_backup_of_9_0_goes_into_9_0_and_on_request_into_8_0() -> Result<()> {
 
     let older = "--allow-older-target";
     for (flags, cure) in [(&[][..], older), (&[older], "--ns-exclude 'shop.logged'")] {
-        let refused = try_restore(&headwater, &at, &target.uri, flags).await?;
+        let refused = try_restore(&headwater, &at, &target.uri(), flags).await?;
         ensure!(refused.code != 0 && refused.stderr.contains(cure), "{refused:?}");
     }
-    restore(&headwater, &at, &target.uri, &[older, "--ns-include", "shop.names"]).await?;
-    let (wanted, found) = (source.behind.client(), target.behind.client());
+    restore(&headwater, &at, &target.uri(), &[older, "--ns-include", "shop.names"]).await?;
+    let (wanted, found) = (source.behind.client(), target.client());
     assert_eq!(
         shown(found, &["shop.names"]).await?,
         shown(wanted, &["shop.names"]).await?
     );
-    assert_eq!(text(&options(&target, "names").await?, "validationLevel"), "strict");
+    assert_eq!(
+        text(&options(target.client(), "names").await?, "validationLevel"),
+        "strict"
+    );
 
-    target.set_release((9, 0));
+    let target = Double::before(target, Some("9.0")).await?;
     restore(&headwater, &at, &target.uri, &[]).await?;
     for name in ["names", "scanned", "logged"] {
-        assert_eq!(options(&target, name).await?, options(&source, name).await?);
+        assert_eq!(
+            options(&target.client, name).await?,
+            options(&source.client, name).await?
+        );
     }
-    compare(wanted, found, "9.0").await
+    compare(wanted, target.behind.client(), "9.0").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let (source, target) = tokio::try_join!(Double::start(&env, (7, 0)), Double::start(&env, (7, 0)))?;
-    create_names(&source, "strict").await?;
-    create_series(&source.client, "series").await?;
-    let headwater = protected(&env, &source.uri).await?;
-    let at = stored(&headwater, &source.behind).await?;
+    let source = env.replica_set(single("7.0")).await?;
+    create_names(source.client(), "strict").await?;
+    create_series(source.client(), "series").await?;
+    let headwater = protected(&env, &source.uri()).await?;
+    let at = stored(&headwater, &source).await?;
+    for release in ["7.0", "8.0", "8.3"] {
+        let target = restored_on(&env, &headwater, release, &at).await?;
+        equals_but_for_icu(source.client(), target.client())
+            .await
+            .context(release)?;
+    }
+    let target = Double::start(&env, "9.0").await?;
     // The target is overloaded at the first count. Then its statistics are wrong, as after a crash, so the loader scans.
     let mut is_overloaded = true;
     target.on_reply(move |command, reply| {
@@ -106,13 +136,9 @@ async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
             };
         }
     });
-    for release in [(7, 0), (8, 0), (9, 0)] {
-        target.set_release(release);
-        run(&target.client, "shop", doc! { "dropDatabase": 1 }).await?;
-        restore(&headwater, &at, &target.uri, &[]).await?;
-        compare(source.behind.client(), target.behind.client(), &format!("{release:?}")).await?;
-    }
-    let series = options(&target, "series").await?;
+    restore(&headwater, &at, &target.uri, &[]).await?;
+    equals_but_for_icu(source.client(), target.behind.client()).await?;
+    let series = options(&target.client, "series").await?;
     ensure!(
         !series.get_document("timeseries")?.get_bool("fixedBucketing")?,
         "{series}"
@@ -121,32 +147,16 @@ async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_of_8_0_that_refuses_direct_reads_is_reported_with_the_missing_role() -> Result<()> {
-    let env = TestEnvironment::new().await?;
-    let source = Double::start(&env, (8, 0)).await?;
-    create_names(&source, "strict").await?;
-    source.on_reply(|command, reply| {
-        let filter = command.get_document("filter");
-        if text(command, "$db") == "shop" {
-            *reply = refusal(13, "You are connecting to a sharded cluster improperly");
-        } else if filter.is_ok_and(|filter| text(filter, "_id") == "shardIdentity")
-            && let Some(rows) = batch(reply)
-        {
-            rows.push(doc! { "_id": "shardIdentity", "shardName": "sh0" }.into());
-        }
-    });
-    let mut headwater = env.headwater()?;
-    headwater.start_quickstart(&source.uri, "default").await?;
-    until_status_has(&headwater, r#"role: "directShardOperations""#).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_stored() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = Double::start(&env, (8, 0)).await?;
-    create_names(&source, "strict").await?;
+    let source = Double::before(env.replica_set(single("8.0")).await?, None).await?;
+    create_names(&source.client, "strict").await?;
     let headwater = protected(&env, &source.uri).await?;
-    until_status_has(&headwater, "MongoDB 8.0.0, tested").await?;
+    until_status_has(
+        &headwater,
+        &format!("MongoDB {}, tested", xtask::mongod::version("8.0")?),
+    )
+    .await?;
 
     let listing = doc! { "listCollections": 1, "filter": { "name": "system.version" } };
     let listed = first_batch(&run(&source.client, "admin", listing).await?)?;
@@ -169,7 +179,7 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
             }
         }
     });
-    source.set_release((9, 1));
+    source.set_release("9.1");
     source.behind.mark("upgrade").await?;
     until_status_has(&headwater, "MongoDB 9.1.0, unknown").await?;
     // An agent that still took the server for 8.0 would read measurements, and find them different from the buckets.
@@ -213,9 +223,9 @@ async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_
 /// The first server refuses `$_startAt`, as a member does that is not upgraded yet. The second one is a genuine 8.0.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_continues_after_a_deleted_document_if_its_server_can() -> Result<()> {
-    for (version, starts) in [("6.0.27", 2), ("8.0.23", 1)] {
+    for (version, stands_for, starts) in [("6.0", Some("9.0"), 2), ("8.0", None, 1)] {
         let env = TestEnvironment::new().await?;
-        let source = Double::before(env.replica_set(single(version)).await?, (8, 0)).await?;
+        let source = Double::before(env.replica_set(single(version)).await?, stands_for).await?;
         // A collection with a collation is read in natural order. One batch holds only one of these documents.
         run(
             &source.client,

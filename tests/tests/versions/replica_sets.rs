@@ -25,7 +25,7 @@ async fn set_compatibility(set: &ReplicaSet, release: &str) -> Result<()> {
 async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() -> Result<()> {
     const NAMES: [&str; 2] = ["shop.orders", "shop.series"];
     let env = TestEnvironment::new().await?;
-    let mut source = env.replica_set(single("7.0.34")).await?;
+    let mut source = env.replica_set(single("7.0")).await?;
     let client = source.client().clone();
     create_series(&client, "series").await?;
     let headwater = protected(&env, &source.uri()).await?;
@@ -38,12 +38,16 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
         run(&client, "shop", command).await?;
     }
     let mut instants = vec![(stored(&headwater, &source).await?, shown(&client, &NAMES).await?)];
-    for (first, version, release) in [(100, "8.0.23", "8.0"), (200, "8.3.7", "8.3")] {
-        source.member_mut(0).spec_mut().version = version.to_owned();
+    for (first, release) in [(100, "8.0"), (200, "8.3")] {
+        source.member_mut(0).spec_mut().release = release.to_owned();
         source.restart_member(0).await?;
         source.primary().await?;
         set_compatibility(&source, release).await?;
-        until_status_has(&headwater, &format!("MongoDB {version}, tested")).await?;
+        until_status_has(
+            &headwater,
+            &format!("MongoDB {}, tested", xtask::mongod::version(release)?),
+        )
+        .await?;
         // These become binary deltas, and groups of inserts and of deletes.
         measure(&client, "series", first..first + 10).await?;
         measure(&client, "series", first + 10..first + 20).await?;
@@ -53,12 +57,12 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
         instants.push((stored(&headwater, &source).await?, shown(&client, &NAMES).await?));
         equals_source(&headwater).await?;
     }
-    let newest = env.replica_set(single("8.3.7")).await?;
+    let newest = env.replica_set(single("8.3")).await?;
     for (at, wanted) in &instants {
         restore(&headwater, at, &newest.uri(), &[]).await?;
         assert_eq!(&shown(newest.client(), &NAMES).await?, wanted, "at {at}");
     }
-    let (oldest, (at, wanted)) = (env.replica_set(single("7.0.34")).await?, &instants[2]);
+    let (oldest, (at, wanted)) = (env.replica_set(single("7.0")).await?, &instants[2]);
     let flags = ["--allow-older-target", "--ns-exclude", "shop.series"];
     let refused = try_restore(&headwater, at, &oldest.uri(), &flags[..1]).await?;
     ensure!(
@@ -72,7 +76,7 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
 
 /// 8.3 has the time series of 9.0 behind feature flags, and converts them when its compatibility version changes.
 fn viewless() -> ReplicaSetSpec {
-    single("8.3.7")
+    single("8.3")
         .parameter("featureFlagCreateViewlessTimeseriesCollections", true)
         .parameter("featureFlagBlockDirectSystemBucketsAccess", true)
 }
@@ -80,7 +84,7 @@ fn viewless() -> ReplicaSetSpec {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs several versions of MongoDB"]
 async fn the_documented_roles_are_enough_for_every_version() -> Result<()> {
-    for spec in [single("7.0.34"), single("8.0.23"), single("8.3.7"), viewless()] {
+    for spec in [single("7.0"), single("8.0"), single("8.3"), viewless()] {
         let env = TestEnvironment::new().await?;
         let (mut source, mut target) = tokio::try_join!(env.replica_set(spec.clone()), env.replica_set(spec))?;
         create_series(source.client(), "series").await?;
@@ -114,7 +118,7 @@ async fn series_without_a_view_come_back_before_and_after_their_conversions() ->
     let source = env.replica_set(viewless()).await?;
     let targets = [
         env.replica_set(viewless()).await?,
-        env.replica_set(single("8.3.7")).await?,
+        env.replica_set(single("8.3")).await?,
     ];
     create_series(source.client(), "scanned").await?;
     let headwater = protected(&env, &source.uri()).await?;

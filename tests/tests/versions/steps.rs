@@ -13,7 +13,7 @@ use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironm
 use mongodb::Client;
 
 pub fn single(version: &str) -> ReplicaSetSpec {
-    ReplicaSetSpec::single(version).not_replayable()
+    ReplicaSetSpec::single().release(version).not_replayable()
 }
 
 /// Runs a command that must succeed with all its writes.

@@ -57,6 +57,17 @@ fn id_of(document: &RawDocument) -> String {
     format!("{:?}", document.get("_id").unwrap().unwrap())
 }
 
+/// The operations of an entry. From 8.0 on, the inserts of one command share an entry.
+fn operations(entry: &RawDocument) -> Vec<&RawDocument> {
+    match entry.get_document("o").and_then(|body| body.get_array("applyOps")) {
+        Ok(group) => group
+            .into_iter()
+            .map(|one| one.unwrap().as_document().unwrap())
+            .collect(),
+        Err(_) => vec![entry],
+    }
+}
+
 /// Every document of the source must have been scanned, or an entry of the chain must name it. If no entry names it,
 /// the scanned document must be identical.
 pub async fn every_document_is_there(receiver: &Receiver, client: &Client) {
@@ -70,8 +81,8 @@ pub async fn every_document_is_there(receiver: &Receiver, client: &Client) {
                 scanned.insert((*uuid, id_of(raw)), document.clone());
             }
         }
-        for entry in &kept.entries {
-            let entry = RawDocument::from_bytes(entry).unwrap();
+        let entries = kept.entries.iter().map(|entry| RawDocument::from_bytes(entry).unwrap());
+        for entry in entries.flat_map(operations) {
             let Ok(uuid) = entry.get_binary("ui") else { continue };
             let part = if matches!(entry.get_str("op"), Ok("u")) {
                 "o2"

@@ -11,7 +11,7 @@ use crate::mongod::ReplicaSet;
 #[tokio::test]
 async fn what_the_agent_reads_is_compressed_as_the_connection_string_says() {
     let set = ReplicaSet::start(1, &[]).await;
-    let plain = set.client().await.database("admin");
+    let plain = set.client().database("admin");
     let compressed = async |name: &str| {
         let status = plain.run_command(doc! { "serverStatus": 1 }).await.unwrap();
         let network = status.get_document("network").unwrap();

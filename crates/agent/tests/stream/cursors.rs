@@ -36,7 +36,7 @@ impl Scene {
     async fn held(options: Document, slices: u32) -> (Scene, Agent) {
         let host = Host::real().unwrap();
         let set = ReplicaSet::start(1, &[]).await;
-        let client = set.client().await;
+        let client = set.client().clone();
         let db = client.database("shop");
         let mut create = doc! { "create": "large" };
         create.extend(options);
@@ -255,7 +255,7 @@ async fn a_cursor_that_is_killed_or_lost_in_a_crash_is_opened_again_where_it_was
         scene.parts(|part| part.checksums.len()) == [7]
     })
     .await;
-    scene.set.members[0].crash().await;
+    scene.set.crash(0).await;
     scene.complete().await;
     assert_eq!(scene.parts(|part| part.done), [true]);
     assert!(!scene.was_dropped());

@@ -3,10 +3,11 @@
 use bson::{Document, doc};
 use headwater_host::Host;
 use headwater_protocol::agent::StreamFault;
+use headwater_testkit::{Mongod, MongodSpec};
 
 use crate::agent::{Agent, protect};
 use crate::check;
-use crate::mongod::{Mongod, ReplicaSet, client, until};
+use crate::mongod::{ReplicaSet, client, until};
 use crate::receiver::Receiver;
 
 async fn order_fault(receiver: &Receiver) -> StreamFault {
@@ -20,7 +21,10 @@ async fn order_fault(receiver: &Receiver) -> StreamFault {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_is_refused_with_the_cure() {
     let host = Host::real().unwrap();
-    let server = Mongod::start(&[]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let server = Mongod::start(MongodSpec::default(), folder.path().to_owned())
+        .await
+        .unwrap();
     let receiver = Receiver::start(&host).await;
     protect(&receiver, &format!("mongodb://{}/", server.address()));
     let agent = Agent::start(&host, &receiver);
@@ -48,7 +52,7 @@ async fn the_roles_backup_and_cluster_monitor_suffice_and_their_lack_is_reported
     let host = Host::real().unwrap();
     let folder = tempfile::TempDir::new().unwrap();
     let set = ReplicaSet::start_guarded(folder.path()).await;
-    let hosts = set.members[0].address();
+    let hosts = set.member(0).address();
     let root = client(&format!("mongodb://root:root@{hosts}/?authSource=admin&replicaSet=rs0")).await;
     let admin = root.database("admin");
     let db = root.database("shop");

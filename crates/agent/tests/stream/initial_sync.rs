@@ -5,6 +5,7 @@ use std::time::Duration;
 use bson::{DateTime, Document, RawDocument, RawDocumentBuf, doc, rawdoc};
 use futures::TryStreamExt;
 use headwater_host::Host;
+use headwater_model::{Optime, Ts};
 use headwater_protocol::agent::FetchRequest;
 use mongodb::Client;
 
@@ -109,7 +110,7 @@ async fn views_are_as_the_server_has_them(receiver: &Receiver, client: &Client) 
 async fn an_initial_sync_under_writes_brings_every_document_and_a_gap_free_chain() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;
-    let client = set.client().await;
+    let client = set.client().clone();
     fill(&client).await;
     let receiver = Receiver::start(&host).await;
     protect(&receiver, &set.uri());
@@ -145,7 +146,7 @@ async fn collections_that_are_alike_need_one_listing_of_their_indexes() {
     let host = Host::real().unwrap();
     let folder = tempfile::TempDir::new().unwrap();
     let set = ReplicaSet::start_guarded(folder.path()).await;
-    let uri = |login: &str| format!("mongodb://{login}@{}/?authSource=admin", set.members[0].address());
+    let uri = |login: &str| format!("mongodb://{login}@{}/?authSource=admin", set.member(0).address());
     let root = crate::mongod::client(&uri("root:root")).await;
     let (admin, db) = (root.database("admin"), root.database("shop"));
     let user = doc! { "createUser": "ann", "pwd": "ann", "roles": ["backup", "clusterMonitor"] };
@@ -189,14 +190,15 @@ async fn collections_that_are_alike_need_one_listing_of_their_indexes() {
     assert_eq!(together, one_by_one);
     // Four groups of three need one answer each. The catalog lacks the clustered index, which the other two kinds have.
     assert!(all - fewer >= 4 * 2, "{fewer} of {all}");
-    assert_eq!(together.iter().filter(|meta| meta.indexes.len() == 2).count(), 18);
+    // A time series has no index of `_id`, but the server gives it one of its own.
+    assert_eq!(together.iter().filter(|meta| meta.indexes.len() == 2).count(), 24);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_killed_at_any_moment_loses_nothing() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;
-    let client = set.client().await;
+    let client = set.client().clone();
     fill(&client).await;
     let receiver = Receiver::start(&host).await;
     receiver.kept().mistreat_every = 5;
@@ -220,7 +222,7 @@ async fn an_agent_killed_at_any_moment_loses_nothing() {
 async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;
-    let client = set.client().await;
+    let client = set.client().clone();
     let db = client.database("shop");
     db.run_command(doc! { "create": "c", "collation": { "locale": "en", "strength": 2 } })
         .await
@@ -261,11 +263,13 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
                 request: 7,
                 collection,
                 ids: ids.into_iter().map(hex).collect(),
+                at: None,
             },
             FetchRequest {
                 request: 8,
                 collection: gone,
                 ids: vec![hex(rawdoc! { "_id": 1 })],
+                at: None,
             },
         ];
     }
@@ -285,6 +289,48 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
         assert!(given.iter().filter(|given| found.contains(&given.as_ref())).count() == 3);
         assert_eq!(kept.answers[&8].0.count, 0);
     }
+
+    // A position that the source still has is read exactly; for any other, the present document is sent.
+    let then = receiver.kept().answers[&7].0.observed;
+    let orders = client.database("shop").collection::<bson::Document>("c");
+    orders
+        .update_one(doc! { "_id": 5 }, doc! { "$set": { "later": true } })
+        .await
+        .unwrap();
+    let (later, too_old) = (set.mark("later").await.unwrap(), Optime::new(Ts::new(1, 1), 1));
+    for (request, at, is_exact) in [(9, then, true), (10, too_old, false)] {
+        let (collection, ids) = (
+            receiver.kept().collection("c").uuid,
+            vec![hex::encode(rawdoc! { "_id": 5 }.as_bytes())],
+        );
+        receiver.kept().fetch = vec![FetchRequest {
+            request,
+            collection,
+            ids,
+            at: Some(at),
+        }];
+        until("the answer", || async {
+            receiver.kept().answers.contains_key(&request)
+        })
+        .await;
+        let kept = receiver.kept();
+        let (header, found) = &kept.answers[&request];
+        let is_updated = RawDocument::from_bytes(&found[0])
+            .unwrap()
+            .get("later")
+            .unwrap()
+            .is_some();
+        assert_eq!(is_updated, !is_exact);
+        assert!(
+            if is_exact {
+                header.observed == then
+            } else {
+                header.observed.ts >= later
+            },
+            "{}",
+            header.observed
+        );
+    }
     agent.stop().await;
 }
 
@@ -292,7 +338,7 @@ async fn documents_asked_for_are_read_by_id_whatever_their_type_and_collation() 
 async fn only_collections_far_from_the_order_of_their_ids_are_sampled_and_read_through_the_index() {
     let host = Host::real().unwrap();
     let set = ReplicaSet::start(1, &[]).await;
-    let client = set.client().await;
+    let client = set.client().clone();
     type Id = fn(i32) -> i32;
     let orders: [(&str, Id, bool); 7] = [
         ("ascending", |n| n, false),

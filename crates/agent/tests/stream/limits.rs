@@ -43,8 +43,8 @@ async fn refuse(client: &Client, mode: impl Into<Bson>, data: Document) -> i64 {
 
 async fn start() -> (Host, ReplicaSet, Client, Receiver) {
     let host = Host::real().unwrap();
-    let set = ReplicaSet::start(1, &["--setParameter", "enableTestCommands=1"]).await;
-    let client = set.client().await;
+    let set = ReplicaSet::start(1, &[]).await;
+    let client = set.client().clone();
     let receiver = Receiver::start(&host).await;
     (host, set, client, receiver)
 }

@@ -17,11 +17,11 @@ async fn reader(uri: &str) -> (String, bool) {
 #[tokio::test]
 async fn the_member_with_the_tags_is_read_from_and_without_one_any_secondary() {
     let set = ReplicaSet::start(3, &[]).await;
-    let admin = set.client().await.database("admin");
+    let admin = set.client().database("admin");
     let hello = admin.run_command(doc! { "hello": 1 }).await.unwrap();
     let primary = hello.get_str("primary").unwrap();
     let tagged = set
-        .members
+        .members()
         .iter()
         .rposition(|member| member.address() != primary)
         .unwrap();
@@ -33,8 +33,8 @@ async fn the_member_with_the_tags_is_read_from_and_without_one_any_secondary() {
         member.insert("tags", doc! { "use": "backup" });
     }
     admin.run_command(doc! { "replSetReconfig": config }).await.unwrap();
-    let member = &set.members[tagged];
-    let itself = member.direct().await.database("admin");
+    let member = &set.member(tagged);
+    let itself = member.client().database("admin");
     until("the member knows its tags", || async {
         let hello = itself.run_command(doc! { "hello": 1 }).await.unwrap();
         hello.contains_key("tags") && hello.get_bool("secondary").unwrap()

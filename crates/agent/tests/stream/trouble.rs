@@ -5,6 +5,7 @@ use std::time::Duration;
 use bson::{Document, doc};
 use headwater_host::Host;
 use headwater_model::Incarnation;
+use headwater_testkit::{MongodSpec, ReplicaSetSpec};
 use mongodb::Client;
 
 use crate::agent::{Agent, protect};
@@ -26,7 +27,7 @@ async fn write_on(client: Client, rounds: i32) {
 async fn a_chain_continues_through_elections_and_a_crashed_member() {
     let host = Host::real().unwrap();
     let mut set = ReplicaSet::start(3, &[]).await;
-    let client = set.client().await;
+    let client = set.client().clone();
     let receiver = Receiver::start(&host).await;
     protect(&receiver, &set.uri());
     let agent = Agent::start(&host, &receiver);
@@ -37,7 +38,7 @@ async fn a_chain_continues_through_elections_and_a_crashed_member() {
         let _ = client.database("admin").run_command(step_down).await;
         tokio::time::sleep(Duration::from_secs(4)).await;
     }
-    set.members[1].crash().await;
+    set.crash(1).await;
     writer.await.unwrap();
     check::caught_up(&receiver, &client).await;
     check::the_chain_is_the_oplog(&receiver, &client).await;
@@ -48,8 +49,15 @@ async fn a_chain_continues_through_elections_and_a_crashed_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncated_oplog_is_reported_and_a_new_incarnation_starts_over() {
     let host = Host::real().unwrap();
-    let set = ReplicaSet::start(1, &["--oplogSize", "1", "--syncdelay", "1"]).await;
-    let client = set.client().await;
+    let set = ReplicaSet::start_with(
+        ReplicaSetSpec {
+            mongod: MongodSpec::default().arguments(&["--syncdelay", "1"]),
+            ..ReplicaSetSpec::single()
+        }
+        .oplog_mib(1),
+    )
+    .await;
+    let client = set.client().clone();
     let receiver = Receiver::start(&host).await;
     protect(&receiver, &set.uri());
     let agent = Agent::start(&host, &receiver);

@@ -188,7 +188,7 @@ async fn no_majority_once(mongod: &Mongod, command: &str) {
 
 #[tokio::test]
 async fn a_load_that_lacked_a_majority_ends_and_goes_on_at_its_cursor() {
-    let mongod = Mongod::start_with(&["--setParameter", "enableTestCommands=1"]).await;
+    let mongod = Mongod::start().await;
     let mut capped = collection("shop.caps");
     capped.options = doc! { "capped": true, "size": 10_000_000 };
     let source = InMemoryCollections::default()

@@ -1,35 +1,19 @@
 //! Runs a real mongod, as a replica set of one member, and reads databases back from it.
 
-use std::net::TcpListener;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
-
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_restore::source::{InMemoryCollections, PointInTimeCollection};
+use headwater_testkit::{MongodSpec, ReplicaSet, ReplicaSetSpec};
 use mongodb::Client;
 
 pub struct Mongod {
-    child: Child,
+    _set: ReplicaSet,
     _folder: tempfile::TempDir,
     pub uri: String,
     pub host: String,
     pub client: Client,
-}
-
-fn program() -> PathBuf {
-    let cache = std::env::var_os("HEADWATER_CACHE").map(PathBuf::from);
-    let home = || PathBuf::from(std::env::var_os("HOME").expect("HOME is set")).join(".cache/headwater");
-    let program = cache.unwrap_or_else(home).join("mongod/6.0.5/bin/mongod");
-    assert!(
-        program.exists(),
-        "{} is missing; run: cargo xtask mongod install",
-        program.display()
-    );
-    program
 }
 
 impl Mongod {
@@ -39,52 +23,22 @@ impl Mongod {
 
     pub async fn start_with(arguments: &[&str]) -> Mongod {
         let folder = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let child = Command::new(program())
-            .args([
-                "--bind_ip",
-                "127.0.0.1",
-                "--replSet",
-                "rs0",
-                "--wiredTigerCacheSizeGB",
-                "0.25",
-            ])
-            .args([
-                "--setParameter",
-                "ttlMonitorEnabled=false",
-                "--port",
-                &port.to_string(),
-                "--dbpath",
-            ])
-            .arg(folder.path())
-            .args(arguments)
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let host = format!("127.0.0.1:{port}");
-        let uri = format!("mongodb://{host}/?directConnection=true");
-        let client = Client::with_uri_str(&uri).await.unwrap();
-        let mongod = Mongod {
-            child,
-            _folder: folder,
-            uri,
-            host,
-            client,
+        let mongod = MongodSpec::default()
+            .parameter("ttlMonitorEnabled", false)
+            .arguments(arguments);
+        let spec = ReplicaSetSpec {
+            mongod,
+            ..ReplicaSetSpec::single()
         };
-        let mut members = doc! { "_id": "rs0", "members": [{ "_id": 0, "host": &mongod.host }] };
-        if arguments.contains(&"--configsvr") {
-            members.insert("configsvr", true);
+        let set = ReplicaSet::start(spec.not_replayable(), folder.path()).await.unwrap();
+        let member = set.member(0);
+        Mongod {
+            uri: member.uri(),
+            host: member.address(),
+            client: member.client().clone(),
+            _set: set,
+            _folder: folder,
         }
-        mongod.run("admin", doc! { "replSetInitiate": members }).await;
-        while !mongod
-            .run("admin", doc! { "hello": 1 })
-            .await
-            .get_bool("isWritablePrimary")
-            .unwrap()
-        {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        mongod
     }
 
     pub async fn run(&self, db: &str, command: Document) -> Document {
@@ -161,13 +115,6 @@ impl Mongod {
         }
         database.sort_by(|a, b| a.0.namespace.cmp(&b.0.namespace));
         database
-    }
-}
-
-impl Drop for Mongod {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -112,7 +112,7 @@ async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Cost) -> R
     let what = "mongodump of four collections at once, through `zstd -1 -T2`";
     let script =
         r#"set -o pipefail; "$3" --quiet --uri "$0" --db "$1" -j 4 --archive | zstd -1 -T2 >"$2" && sync "$2""#;
-    let tool = xtask::clients::database_tool("mongodump")?;
+    let tool = std::process::Command::new(xtask::tools::program("mongodump")?);
     let (file, began) = (tempfile::NamedTempFile::new_in(env.path())?, now());
     let mut command = tokio::process::Command::new("bash");
     let ended = command

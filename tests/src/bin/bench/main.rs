@@ -20,7 +20,6 @@ use serde_json::Value;
 
 use crate::report::{gb, memory, now, row, ts, until_status};
 
-const VERSION: &str = "6.0.5";
 /// The cache of a realistic server; tests use smaller ones.
 const CACHE_MIB: u32 = 2048;
 
@@ -53,7 +52,7 @@ async fn main() -> Result<()> {
 
 /// A server with generated data.
 async fn filled(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
-    let mut spec = ReplicaSetSpec::single(VERSION)
+    let mut spec = ReplicaSetSpec::single()
         .not_replayable()
         .oplog_mib(4096)
         .cache_mib(CACHE_MIB);
@@ -192,7 +191,7 @@ async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) ->
 /// indexes.
 async fn plain_copy(env: &TestEnvironment, source: &ReplicaSet) -> Result<()> {
     let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable().cache_mib(CACHE_MIB))
+        .replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB))
         .await?;
     let began = now();
     let database = source.client().database(corpus::DATABASE);
@@ -324,7 +323,7 @@ async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Hea
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
     let target = env
-        .replica_set(ReplicaSetSpec::single(VERSION).not_replayable().cache_mib(CACHE_MIB))
+        .replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB))
         .await?;
     let daemon = headwater.daemon()?.id();
     let (used, served) = (usage::processor_seconds(daemon)?, usage::server_seconds(&target)?);

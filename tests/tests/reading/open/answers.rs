@@ -31,9 +31,32 @@ async fn result(wire: &mut Wire, command: &Document) -> Result<Document> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_get_the_answers_of_the_source_byte_for_byte_or_are_refused_by_name() -> Result<()> {
+    answers_equal(ORACLE, |question| !needs_8_0(question)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_on_a_collection_with_a_collation_get_the_answers_of_the_source() -> Result<()> {
+    answers_equal("8.0", |question| needs_8_0(question)).await
+}
+
+/// `names` has a collation. 8.0 has ICU 57.1 like all of MongoDB's own builds; conda-forge links 6.0 to a newer one.
+fn needs_8_0(question: &str) -> bool {
+    question.contains("names") || question == "dbHash: 1"
+}
+
+async fn answers_equal(release: &str, is_asked: fn(&String) -> bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let (source, headwater) = backed_up(&env).await?;
+    let (source, headwater) = backed_up_on(&env, release).await?;
     let mut server = Wire::connect(&source.member(0).address()).await?;
+    if release == ORACLE {
+        // The other engine gives the matches of a `$lookup` in an order that differs from run to run.
+        server
+            .command(
+                "admin",
+                &doc! { "setParameter": 1, "internalQueryForceClassicEngine": true },
+            )
+            .await?;
+    }
     for line in lines("data.txt")? {
         server.command("shop", &written(&line)?).await?;
     }
@@ -45,7 +68,7 @@ async fn commands_get_the_answers_of_the_source_byte_for_byte_or_are_refused_by_
     }
     let opened = open_present(&source, &headwater).await?;
     let (mut wire, mut wrong) = (opened.wire().await?, Vec::new());
-    for line in lines("questions.txt")? {
+    for line in lines("questions.txt")?.into_iter().filter(is_asked) {
         let command = written(&match line.split_once(" | ") {
             Some((collection, stages)) => format!("aggregate: '{collection}', cursor: {{}}, pipeline: [{stages}]"),
             None => line.clone(),

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use headwater_oplog::raw;
 use headwater_tests::opened::output_of;
-use headwater_tests::verification::{instants, restored};
+use headwater_tests::verification::{instants, restored_on};
 use headwater_tests::{Authority, Workload, WorkloadSpec};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use xtask::clients::{database_tool, mongosh, pymongo};
+use xtask::tools::{mongosh, program, pymongo};
 
 use super::*;
 
 const SHELL: &str = "
 const shop = db.getSiblingDB('shop'), orders = shop.orders;
 printjson([
-    db.getMongo().getDBNames().includes('shop'), shop.getCollectionNames(), orders.getIndexes(), db.version(),
+    db.getMongo().getDBNames().includes('shop'), shop.getCollectionNames(), orders.getIndexes(), db.release(),
     orders.find().toArray().length, orders.find({customer: 7}).sort({_id: -1}).limit(2).toArray(),
     orders.countDocuments({customer: 7}), orders.estimatedDocumentCount(), orders.distinct('to.city'),
     orders.aggregate([{$group: {_id: '$customer', n: {$sum: '$_id'}}}, {$sort: {n: -1}}, {$limit: 3}]).toArray(),
@@ -54,7 +54,7 @@ async fn genuine_clients_log_in_and_print_what_they_print_for_the_source() -> Re
             output_of(mongosh(env.path())?, &[uri, "--quiet", "--eval", SHELL]).await?,
             output_of(pymongo(PYTHON)?, &[uri]).await?,
             output_of(
-                database_tool("mongoexport")?,
+                std::process::Command::new(program("mongoexport")?),
                 &["--uri", uri, "-d", "shop", "-c", "orders"],
             )
             .await?,
@@ -74,7 +74,7 @@ async fn genuine_clients_log_in_and_print_what_they_print_for_the_source() -> Re
         "-o",
         &folder.to_string_lossy(),
     ];
-    output_of(database_tool("mongodump")?, &arguments).await?;
+    output_of(std::process::Command::new(program("mongodump")?), &arguments).await?;
     assert!(folder.join("shop/$admin.system.users.bson").metadata()?.len() > 0);
     let insert = "import sys, pymongo; pymongo.MongoClient(sys.argv[1]).shop.orders.insert_one({})";
     for write in [
@@ -100,7 +100,7 @@ async fn genuine_clients_log_in_and_print_what_they_print_for_the_source() -> Re
 async fn dump(env: &TestEnvironment, uri: &str) -> Result<BTreeMap<String, (Value, Vec<Vec<u8>>)>> {
     let (folder, mut files) = (env.new_folder("dump")?, BTreeMap::new());
     output_of(
-        database_tool("mongodump")?,
+        std::process::Command::new(program("mongodump")?),
         &["--uri", uri, "--out", &folder.to_string_lossy()],
     )
     .await?;
@@ -148,7 +148,7 @@ async fn the_dump_of_an_opened_instant_equals_that_of_its_restore() -> Result<()
     until_stored(&headwater, source.mark("end").await?).await?;
     let mut compared = 0;
     for at in instants(&headwater, &source, &mut StdRng::seed_from_u64(27), 10, 500).await? {
-        let target = restored(&env, &headwater, ORACLE, &at.to_string()).await?;
+        let target = restored_on(&env, &headwater, ORACLE, &at.to_string()).await?;
         let opened = Opened::start(&headwater, &format!("--at {at}")).await?;
         let (wanted, found) = (dump(&env, &target.uri()).await?, dump(&env, &opened.uri).await?);
         assert_eq!(Vec::from_iter(wanted.keys()), Vec::from_iter(found.keys()), "{at}");

@@ -79,7 +79,7 @@ async fn differences(server: &mut Wire, expression: &str, pairs: &[Document]) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn expressions_have_the_values_and_errors_of_a_server() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mongod = env.mongod(MongodSpec::new(ORACLE)).await?;
+    let mongod = env.mongod(MongodSpec::default().release(ORACLE)).await?;
     let values = written(&format!("all: [{}]", lines("values.txt")?.join(",")))?;
     let values: Vec<_> = values.get_array("all")?.iter().map(Some).chain([None]).collect();
     let mut pairs = Vec::new();

@@ -16,7 +16,7 @@ use headwater_tests::wire::{Wire, is_done};
 use super::*;
 
 /// The server whose answers Headwater gives.
-const ORACLE: &str = "6.0.27";
+const ORACLE: &str = "6.0";
 
 fn is_long() -> bool {
     std::env::var_os("HEADWATER_LONG").is_some()
@@ -44,7 +44,13 @@ fn written(fields: &str) -> Result<Document> {
 }
 
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
-    let source = env.replica_set(ReplicaSetSpec::single(ORACLE).not_replayable()).await?;
+    backed_up_on(env, ORACLE).await
+}
+
+async fn backed_up_on(env: &TestEnvironment, release: &str) -> Result<(ReplicaSet, Headwater)> {
+    let source = env
+        .replica_set(ReplicaSetSpec::single().release(release).not_replayable())
+        .await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;

@@ -1,5 +1,4 @@
-//! How newer servers answer otherwise than 6.0, with their strictest settings. Options that a release does not know yet
-//! (`rawData`, `fixedBucketing`) are refused by the real server. Pure.
+//! How 9.0 answers otherwise than 8.0, with its strictest settings. Pure.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use super::{name_of, results, text};
 pub type Refusal = (i32, &'static str);
 
 pub struct Dialect {
-    pub release: (u32, u32),
+    pub release: Option<&'static str>,
     /// The address of the proxy, which drivers must find in the replica set.
     address: String,
     series: Viewless,
@@ -21,7 +20,7 @@ pub struct Dialect {
 }
 
 impl Dialect {
-    pub fn new(release: (u32, u32), address: String) -> Dialect {
+    pub fn new(release: Option<&'static str>, address: String) -> Dialect {
         Dialect {
             release,
             address,
@@ -36,23 +35,24 @@ impl Dialect {
         let namespace = format!("{db}.{}", text(asked, name));
         // The proxy cannot read compressed messages.
         command.remove("compression");
+        if self.release.is_none() {
+            return Ok(command);
+        }
         let is_read = matches!(name, "find" | "aggregate" | "count");
-        if self.release >= (8, 0) && is_read && !asked.contains_key("maxTimeMS") {
+        if is_read && !asked.contains_key("maxTimeMS") {
             return Err((50, "operation exceeded time limit (defaultMaxTimeMS)"));
         }
-        if self.release >= (9, 0) {
-            if name == "listCollections" && asked.contains_key("rawData") {
-                return Err((13, "the role backup may not list collections with rawData"));
-            }
-            if name == "aggregate" && scans_without_hint(asked) {
-                return Err((291, "the collection is larger than maxEstimatedScanBytes"));
-            }
-            if name == "create" && text(asked, "validationLevel") == "constraint" {
-                self.constrained.insert(namespace.clone());
-                command.insert("validationLevel", "strict");
-            }
-            self.series.request(&mut command)?;
+        if name == "listCollections" && asked.contains_key("rawData") {
+            return Err((13, "the role backup may not list collections with rawData"));
         }
+        if name == "aggregate" && scans_without_hint(asked) {
+            return Err((291, "the collection is larger than maxEstimatedScanBytes"));
+        }
+        if name == "create" && text(asked, "validationLevel") == "constraint" {
+            self.constrained.insert(namespace.clone());
+            command.insert("validationLevel", "strict");
+        }
+        self.series.request(&mut command)?;
         let is_enforced = text(&command, name).starts_with(BUCKETS) || self.constrained.contains(&namespace);
         if is_enforced && asked.get_bool("bypassDocumentValidation").unwrap_or(false) {
             return Err((2, "bypassDocumentValidation is not allowed for this collection"));
@@ -62,24 +62,24 @@ impl Dialect {
 
     /// Rewrites the reply of the real server.
     pub fn reply(&mut self, asked: &Document, reply: &mut Document) {
-        let release = format!("{}.{}", self.release.0, self.release.1);
+        if matches!(name_of(asked), "hello" | "isMaster" | "ismaster") {
+            reply.extend(doc! { "hosts": [&self.address], "me": &self.address, "primary": &self.address });
+        }
+        let Some(release) = self.release else { return };
         match name_of(asked) {
-            "hello" | "isMaster" | "ismaster" => {
-                reply.extend(doc! { "hosts": [&self.address], "me": &self.address, "primary": &self.address });
-            }
             "buildInfo" => _ = reply.insert("version", format!("{release}.0")),
             "getParameter" => _ = reply.insert("featureCompatibilityVersion", doc! { "version": release }),
             "find" => {
                 for row in results(reply).filter(|row| text(row, "_id") == "featureCompatibilityVersion") {
-                    row.insert("version", &release);
+                    row.insert("version", release);
                 }
             }
-            "listIndexes" if self.release >= (9, 0) => {
+            "listIndexes" => {
                 for index in results(reply).filter(|index| !index.contains_key("collation")) {
                     index.insert("collation", doc! { "locale": "simple" });
                 }
             }
-            "listCollections" if self.release >= (9, 0) => {
+            "listCollections" => {
                 for item in results(reply) {
                     let namespace = format!("{}.{}", text(asked, "$db"), text(item, "name"));
                     if self.constrained.contains(&namespace)
@@ -91,9 +91,7 @@ impl Dialect {
             }
             _ => {}
         }
-        if self.release >= (9, 0) {
-            self.series.reply(asked, reply);
-        }
+        self.series.reply(asked, reply);
     }
 }
 

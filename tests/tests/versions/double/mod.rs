@@ -1,5 +1,5 @@
-//! A double of newer servers: a proxy of the wire protocol before a real mongod 6.0. The mongod stores, replicates and
-//! answers; the proxy refuses and rewrites the commands that differ in the version that it stands for.
+//! A double of 9.0 and later, which conda-forge does not have: a proxy of the wire protocol before a genuine mongod. The mongod
+//! stores, replicates and answers; the proxy refuses and rewrites the commands that differ in the release that it stands for.
 
 mod dialect;
 mod viewless;
@@ -39,16 +39,16 @@ struct State {
 
 impl Double {
     /// Starts a double of this release.
-    pub async fn start(env: &TestEnvironment, release: (u32, u32)) -> Result<Double> {
-        Double::before(env.replica_set(single("6.0.27")).await?, release).await
+    pub async fn start(env: &TestEnvironment, release: &'static str) -> Result<Double> {
+        Double::before(env.replica_set(single("8.0")).await?, Some(release)).await
     }
 
-    /// Starts the proxy before a server that runs.
+    /// Starts the proxy before a server that runs. Without a release, the server answers as it is.
     #[expect(
         clippy::disallowed_methods,
         reason = "a proxy of the test's own, beside the processes under test"
     )]
-    pub async fn before(behind: ReplicaSet, release: (u32, u32)) -> Result<Double> {
+    pub async fn before(behind: ReplicaSet, release: Option<&'static str>) -> Result<Double> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let uri = format!("mongodb://{address}/?replicaSet={}", behind.name());
@@ -72,8 +72,8 @@ impl Double {
     }
 
     /// Stands for another release from now on.
-    pub fn set_release(&self, release: (u32, u32)) {
-        self.state.lock().dialect.release = release;
+    pub fn set_release(&self, release: &'static str) {
+        self.state.lock().dialect.release = Some(release);
     }
 
     /// Calls `change` with every command from now on, and with the reply that the double is about to send.

@@ -20,7 +20,10 @@ where
             return Ok(answer);
         }
         if Instant::now() > end {
-            bail!("waited {} seconds in vain for {what}", PATIENCE.as_secs());
+            let message = format!("waited {} seconds in vain for {what}", PATIENCE.as_secs());
+            // A panic in a destructor would hide the error that the test returns.
+            eprintln!("{message}");
+            bail!(message);
         }
         sleep(Duration::from_millis(50)).await;
     }

@@ -1,25 +1,21 @@
 //! One mongod process on a free port of the loopback interface.
 
 use std::fs;
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::doc;
 use mongodb::Client;
-use rand::Rng;
-use tokio::net::TcpStream;
-use xtask::mongod as mongods;
 
+use crate::ports::free_port;
 use crate::process::Process;
-use crate::until;
 
 /// The options of a mongod.
 #[derive(Clone, Debug)]
 pub struct MongodSpec {
-    /// One of [`mongods::RELEASES`], which is installed when it is first used.
-    pub version: String,
+    /// One of [`xtask::mongod::RELEASES`], such as `8.0`.
+    pub release: String,
     /// The name of its replica set; `None` for a standalone.
     pub replica_set: Option<String>,
     /// Size of its oplog.
@@ -33,18 +29,21 @@ pub struct MongodSpec {
 }
 
 /// Closes idle files soon. With ten thousand collections, there would be more open files than many machines permit for a
-/// process.
-const CLOSES_FILES: &str = "file_manager=(close_idle_time=10,close_scan_interval=2,close_handle_minimum=2000)";
+/// process. Allocates no journal files in advance, which take 200 MB for each server.
+const ENGINE: &str =
+    "file_manager=(close_idle_time=10,close_scan_interval=2,close_handle_minimum=2000),log=(prealloc=false)";
 
-impl MongodSpec {
-    /// A standalone of this version, with test commands and a small cache.
-    pub fn new(version: &str) -> Self {
+impl Default for MongodSpec {
+    /// A standalone of the default release, with test commands and a small cache.
+    fn default() -> Self {
         let parameters = [
             ("enableTestCommands", "1"),
             ("diagnosticDataCollectionEnabled", "false"),
+            // A secondary would wait 15 seconds for its clients before it shuts down.
+            ("shutdownTimeoutMillisForSignaledShutdown", "1000"),
         ];
         MongodSpec {
-            version: version.to_owned(),
+            release: xtask::mongod::default_release(),
             replica_set: None,
             oplog_mib: 990,
             cache_mib: 256,
@@ -54,9 +53,25 @@ impl MongodSpec {
             arguments: Vec::new(),
         }
     }
+}
 
-    /// Adds a `--setParameter`.
+impl MongodSpec {
+    /// Chooses a release such as `6.0`, for a test whose subject it is.
+    pub fn release(mut self, release: &str) -> Self {
+        self.release = release.to_owned();
+        self
+    }
+
+    /// Adds arguments.
+    pub fn arguments(mut self, arguments: &[&str]) -> Self {
+        self.arguments
+            .extend(arguments.iter().map(|argument| (*argument).to_owned()));
+        self
+    }
+
+    /// Sets a `--setParameter`.
     pub fn parameter(mut self, name: &str, value: impl ToString) -> Self {
+        self.parameters.retain(|(known, _)| known != name);
         self.parameters.push((name.to_owned(), value.to_string()));
         self
     }
@@ -89,18 +104,17 @@ impl Mongod {
     }
 
     async fn run(&mut self) -> Result<()> {
-        let version = self.spec.version.clone();
-        let installed = tokio::task::block_in_place(|| mongods::install(&version))?;
+        let program = xtask::mongod::install(&self.spec.release)?.join("mongod");
         let data = self.data();
         fs::create_dir_all(&data)?;
-        let mut command: Command = installed.command();
+        let mut command = Command::new(program);
         command
             .args(["--bind_ip", "127.0.0.1", "--nounixsocket", "--logappend"])
             .args([
                 "--wiredTigerCacheSizeGB",
                 &(f64::from(self.spec.cache_mib) / 1024.0).to_string(),
             ])
-            .args(["--wiredTigerEngineConfigString", CLOSES_FILES])
+            .args(["--wiredTigerEngineConfigString", ENGINE])
             .args(["--port", &self.port.to_string()])
             .arg("--dbpath")
             .arg(&data)
@@ -117,22 +131,14 @@ impl Mongod {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        self.process = Some(Process::start("mongod", &mut command)?);
-        self.wait_until_it_answers().await
-    }
-
-    async fn wait_until_it_answers(&mut self) -> Result<()> {
         let log = self.log();
-        until_up(self.port, || match self.process.as_mut().map(Process::ended) {
-            Some(Ok(None)) => Ok(()),
-            _ => bail!("mongod ended at its start:\n{}", log_tail(&log)),
-        })
-        .await?;
-        self.client
-            .database("admin")
-            .run_command(doc! { "ping": 1 })
-            .await
-            .context("mongod does not answer")?;
+        let process = self.process.insert(Process::start("mongod", &mut command)?);
+        process.until_it_listens(self.port, &log).await?;
+        // The client has no certificate.
+        if !self.spec.arguments.iter().any(|argument| argument == "requireTLS") {
+            let pong = self.client.database("admin").run_command(doc! { "ping": 1 }).await;
+            pong.context("mongod does not answer")?;
+        }
         Ok(())
     }
 
@@ -208,36 +214,4 @@ impl Mongod {
 
 fn uri(port: u16) -> String {
     format!("mongodb://127.0.0.1:{port}/?directConnection=true&serverSelectionTimeoutMS=60000")
-}
-
-/// A free port, below the range that the kernel uses for outgoing connections.
-pub fn free_port() -> Result<u16> {
-    let mut rng = rand::thread_rng();
-    for _ in 0..1000 {
-        let port = rng.gen_range(17_000..32_000);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("no free port on the loopback interface")
-}
-
-/// Waits until `port` accepts connections. `check` ends the wait with an error if that will never happen.
-pub(crate) async fn until_up(port: u16, mut check: impl FnMut() -> Result<()>) -> Result<()> {
-    until(&format!("port {port} to answer"), || {
-        let alive = check();
-        async move {
-            alive?;
-            Ok(TcpStream::connect(("127.0.0.1", port)).await.ok())
-        }
-    })
-    .await
-    .map(drop)
-}
-
-/// The last lines of a log.
-pub(crate) fn log_tail(log: &Path) -> String {
-    let text = fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(25)..].join("\n")
 }

@@ -1,8 +1,10 @@
 //! A child process that is killed with its owner.
 
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use tokio::net::TcpStream;
 
 use crate::until;
 
@@ -31,6 +33,21 @@ impl Process {
     /// The exit status; `None` while it runs.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
+    }
+
+    /// Waits until `port` accepts connections. Fails with the end of `log` if the process ends first.
+    pub async fn until_it_listens(&mut self, port: u16, log: &Path) -> Result<()> {
+        let name = self.name.clone();
+        until(&format!("{name} to listen on port {port}"), || {
+            let (ended, name) = (self.ended(), &name);
+            async move {
+                if let Some(status) = ended? {
+                    bail!("{name} ended at its start with {status}:\n{}", log_tail(log));
+                }
+                Ok(TcpStream::connect(("127.0.0.1", port)).await.ok().map(drop))
+            }
+        })
+        .await
     }
 
     /// Asks the process to end (SIGTERM), and waits for that.
@@ -74,4 +91,11 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.kill();
     }
+}
+
+/// The last lines of a log.
+pub fn log_tail(log: &Path) -> String {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(25)..].join("\n")
 }

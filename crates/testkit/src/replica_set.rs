@@ -9,7 +9,6 @@ use bson::{Document, Timestamp, doc};
 use headwater_model::Ts;
 use mongodb::Client;
 
-use crate::environment::TestEnvironment;
 use crate::mongod::{Mongod, MongodSpec};
 use crate::until;
 
@@ -22,15 +21,15 @@ pub struct ReplicaSetSpec {
     pub members: usize,
     /// The options of each member, without the name of the set.
     pub mongod: MongodSpec,
-    /// Whether a copy of the empty set is kept, from which [`crate::replay`] can rebuild any later instant. Costs about three
+    /// Whether a copy of the empty set is kept, from which a test can rebuild any later instant. Costs about three
     /// seconds.
     pub replayable: bool,
 }
 
 impl ReplicaSetSpec {
     /// One member: the usual source. Transactions with more than three operations are split into several oplog entries.
-    pub fn single(version: &str) -> Self {
-        let mongod = MongodSpec::new(version).parameter("maxNumberOfTransactionOperationsInSingleOplogEntry", 3);
+    pub fn single() -> Self {
+        let mongod = MongodSpec::default().parameter("maxNumberOfTransactionOperationsInSingleOplogEntry", 3);
         ReplicaSetSpec {
             name: "rs0".to_owned(),
             members: 1,
@@ -40,11 +39,17 @@ impl ReplicaSetSpec {
     }
 
     /// Three members, all of which may become primary.
-    pub fn three(version: &str) -> Self {
+    pub fn three() -> Self {
         ReplicaSetSpec {
             members: 3,
-            ..ReplicaSetSpec::single(version)
+            ..ReplicaSetSpec::single()
         }
+    }
+
+    /// Chooses a release such as `6.0`, for a test whose subject it is.
+    pub fn release(mut self, release: &str) -> Self {
+        self.mongod = self.mongod.release(release);
+        self
     }
 
     /// Keeps no copy of the empty set, so it starts faster and cannot be replayed. For targets of restores.
@@ -82,11 +87,11 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    /// Starts the members and waits until there is a primary and every other member is a secondary.
-    pub async fn start(env: &TestEnvironment, mut spec: ReplicaSetSpec) -> Result<ReplicaSet> {
+    /// Starts the members in `folder`, and waits until there is a primary and every other member is a secondary.
+    pub async fn start(mut spec: ReplicaSetSpec, folder: &Path) -> Result<ReplicaSet> {
         ensure!(spec.members >= 1, "a replica set has at least one member");
         spec.mongod.replica_set = Some(spec.name.clone());
-        let mut first = Mongod::start(spec.mongod.clone(), env.new_folder("member-0")?).await?;
+        let mut first = Mongod::start(spec.mongod.clone(), folder.join("member-0")).await?;
         let members = vec![doc! { "_id": 0, "host": first.address() }];
         let mut config = doc! { "_id": &spec.name, "members": members };
         if spec.mongod.arguments.iter().any(|argument| argument == "--configsvr") {
@@ -97,7 +102,7 @@ impl ReplicaSet {
         let mut baseline = None;
         if spec.replayable {
             first.stop().await?;
-            let folder = env.new_folder("baseline")?;
+            let folder = folder.join("baseline");
             copy_data(&first.data(), &folder)?;
             baseline = Some(folder);
             first.start_again().await?;
@@ -105,7 +110,7 @@ impl ReplicaSet {
         }
         let mut members = vec![first];
         for number in 1..spec.members {
-            let member = Mongod::start(spec.mongod.clone(), env.new_folder(&format!("member-{number}"))?).await?;
+            let member = Mongod::start(spec.mongod.clone(), folder.join(format!("member-{number}"))).await?;
             add_member(&members[0], &member, number).await?;
             wait_for_role(&member, Role::Secondary).await?;
             members.push(member);
@@ -142,9 +147,9 @@ impl ReplicaSet {
         &self.spec.name
     }
 
-    /// The servers' version.
-    pub fn version(&self) -> &str {
-        &self.spec.mongod.version
+    /// The release that the servers were started with.
+    pub fn release(&self) -> &str {
+        &self.spec.mongod.release
     }
 
     /// Its options.
@@ -155,6 +160,11 @@ impl ReplicaSet {
     /// The data of the set when it was new, if a copy was kept.
     pub fn baseline(&self) -> Option<&Path> {
         self.baseline.as_deref()
+    }
+
+    /// The members.
+    pub fn members(&self) -> &[Mongod] {
+        &self.members
     }
 
     /// A member.
@@ -251,8 +261,10 @@ async fn admin(member: &Mongod, command: Document) -> Result<Document> {
 
 /// The present role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
+    /// It takes writes.
     Primary,
+    /// It replicates.
     Secondary,
 }
 
@@ -266,7 +278,8 @@ async fn role(member: &Mongod) -> Option<Role> {
     }
 }
 
-pub(crate) async fn wait_for_role(member: &Mongod, wanted: Role) -> Result<()> {
+/// Waits until a member has this role.
+pub async fn wait_for_role(member: &Mongod, wanted: Role) -> Result<()> {
     until(&format!("{} to be {wanted:?}", member.address()), || async {
         Ok((role(member).await == Some(wanted)).then_some(()))
     })
@@ -302,7 +315,7 @@ async fn add_member(primary: &Mongod, member: &Mongod, number: usize) -> Result<
 }
 
 /// Copies the data of a mongod that is not running, without its lock file and preallocated log files.
-pub(crate) fn copy_data(from: &Path, to: &Path) -> Result<()> {
+pub fn copy_data(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
