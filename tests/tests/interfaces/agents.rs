@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::live::Live;
+use crate::past::with;
 
 /// Requests orders, opens a stream and reports the state of a deployment whose source no real agent reaches.
 pub async fn an_agent_is_answered(live: &Live) -> Result<()> {
@@ -66,6 +67,28 @@ pub async fn an_agent_is_answered(live: &Live) -> Result<()> {
         set["agent"]["host"] == "old-host" && set["agent"]["version"] == "0.1.0",
         "{shown}"
     );
+
+    // Newer agents also report their clocks, writes that no majority has, and how long the source has been silent.
+    let newer = json!({
+        "agent": "old-agent", "incarnation": incarnation, "source_last": position(1_700_000_200), "scan": null, "fault": null,
+    });
+    let clocks = json!({ "clock_ms": jiff::Timestamp::now().as_millisecond() + 7_200_000, "source_ahead_ms": 60_000 });
+    let reported = async |more: Value| {
+        gives("gone/rs9/poll", with(&newer, &more), "PollReply").await?;
+        anyhow::Ok(live.headwater.json(&["deployment", "show", "gone"]).await?["replica_sets"][0].take())
+    };
+    let ahead = reported(clocks).await?["clocks"].take();
+    ensure!(
+        ahead["agent_ahead_seconds"].as_i64() > Some(3600) && ahead["source_ahead_seconds"].as_i64() >= Some(60),
+        "{ahead}"
+    );
+    for (more, state) in [
+        (json!({ "source_newest": position(1_700_009_000) }), "no_majority"),
+        (json!({ "source_silent_ms": 60_000 }), "source_unreachable"),
+    ] {
+        let now = reported(more).await?;
+        ensure!(now["troubles"].to_string().contains(state), "{now}");
+    }
 
     // A source can be upgraded in place. An agent that opens the stream again reports the new version.
     ensure!(set["version_support"] == "tested", "{set}");

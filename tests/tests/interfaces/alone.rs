@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use headwater_config::keys::{KEYS, variable};
 use headwater_tests::{Authority, Ended, Headwater, Process, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::settings;
 
@@ -167,7 +167,11 @@ pub async fn configured_by_a_settings_file(place: &Place) -> Result<Value> {
     .await?;
     ensure!(nodes[1]["address"] == its_address.as_str(), "{nodes:?}");
     let left = place
-        .until_answered(&service, &dir, &["cluster", "remove", &nodes[1]["id"].to_string()])
+        .until_answered(
+            &service,
+            &dir,
+            &["cluster", "remove", &nodes[1]["id"].to_string(), "--yes"],
+        )
         .await?;
     ensure!(left["nodes"].as_array().map(Vec::len) == Some(1), "{left}");
     joined.stop().await?;
@@ -293,6 +297,64 @@ pub async fn configured_by_flags(place: &Place) -> Result<()> {
     ensure!(
         stranger.code == 7 && stranger.stderr.contains("--ca-file"),
         "{stranger:?}"
+    );
+    // The authority may also be one of the system's.
+    let (authorities, admin) = (place.path("authorities"), format!("{dir}/admin.key"));
+    std::fs::create_dir(&authorities)?;
+    std::fs::copy(&ca, Path::new(&authorities).join("own.pem"))?;
+    let mut status = place
+        .headwater
+        .command(["status", "--service", &service, "--key-file", &admin]);
+    status.env("SSL_CERT_DIR", &authorities);
+    let trusting = Headwater::end(status).await?;
+    ensure!(trusting.code == 0, "{trusting:?}");
+    daemon.stop().await?;
+    Ok(())
+}
+
+/// The first daemon of a common list begins the cluster. Its only alert fails `status --check --unacknowledged` until it is
+/// acknowledged.
+pub async fn bootstrapped(place: &Place) -> Result<()> {
+    let (address, dir, key) = (place.address(), place.path("node"), place.path("shared.key"));
+    std::fs::write(&key, "ef".repeat(32))?;
+    let store = format!("file:{}", place.path("store"));
+    let daemon = [
+        "daemon",
+        "--bootstrap",
+        "--join",
+        &address,
+        "--listen",
+        &address,
+        "--dir",
+        &dir,
+        "--cluster-key",
+        &key,
+        "--store",
+        &store,
+    ];
+    let mut daemon = place.start("daemon.log", &daemon)?;
+    let service = format!("http://{address}");
+    let cluster = place.until_answered(&service, &dir, &["cluster", "status"]).await?;
+    ensure!(cluster["nodes"][0]["address"] == address.as_str(), "{cluster}");
+
+    let add = json!({ "name": "shop", "uri": format!("mongodb://{address}/") });
+    place
+        .headwater
+        .json_by_http("POST /api/v1/deployments", "admin.key", Some(&add))
+        .await?;
+    place.headwater.json(&["deployment", "stop", "shop"]).await?;
+    let is_open = |alerts: &Value| (alerts[0]["id"] == "stopped:shop" && alerts[1].is_null()).then_some(());
+    place.headwater.until("an alert", &["alerts", "list"], is_open).await?;
+    let check = ["status", "--check", "--unacknowledged"];
+    let before = place.headwater.run(check).await?;
+    place.headwater.json(&["alerts", "ack", "stopped:shop"]).await?;
+    let (after, all) = (
+        place.headwater.run(check).await?,
+        place.headwater.run(&check[..2]).await?,
+    );
+    ensure!(
+        [before.code, after.code, all.code] == [11, 0, 11],
+        "{before:?}\n{after:?}\n{all:?}"
     );
     daemon.stop().await?;
     Ok(())

@@ -236,6 +236,8 @@ pub async fn metrics(live: &Live) -> Result<List> {
             "headwater_lag_seconds" => (0.0..600.0).contains(&value),
             "headwater_alerts" | "headwater_pending_blocks" | "headwater_raft_waiting_commands" => value >= 0.0,
             "headwater_memtable_bytes" => value >= 0.0,
+            name if name.ends_with("_failures_total") => value >= 0.0,
+            name if name.ends_with("_seconds_sum") => value > 0.0,
             _ => value >= 1.0,
         };
         ensure!(is_sensible, "{name} is {value}");

@@ -24,6 +24,7 @@ pub async fn deployments(live: &Live) -> Result<()> {
     live.ends(4, &["deployment", "show", "nowhere"]).await?;
 
     // The source of this deployment comes from a variable, and is unreachable.
+    live.env.expect_error("Connection refused deployment=gone");
     let variable = [("HEADWATER_SOURCE_URI", gone.as_str())];
     live.ends_with(0, &["deployment", "add", "gone", "--no-encrypt"], &variable)
         .await?;
@@ -115,6 +116,9 @@ pub async fn schedule_and_space(live: &Live) -> Result<()> {
     let set = [
         ("--interval", "90m", "interval_seconds", Value::from(5400)),
         ("--reference", "04:30", "reference", Value::from("04:30")),
+        ("--reference-time", "05:30", "reference", Value::from("05:30")),
+        ("--at", "06:30", "reference", Value::from("06:30")),
+        ("--keep-all", "5", "snapshot_retention_days", Value::from(5)),
         ("--zone", "+01:00", "zone", Value::from("+01:00")),
         ("--base", "3", "snapshot_retention_days", Value::from(3)),
         ("--daily", "8", "daily_snapshot_retention_days", Value::from(8)),
@@ -138,16 +142,36 @@ pub async fn schedule_and_space(live: &Live) -> Result<()> {
         ensure!(changed.is_none(), "{flag} changed {changed:?} too:\n{before}\n{after}");
         before = after;
     }
+    let tried = live
+        .shows("schedule set", &["shop", "--daily", "20", "--dry-run"], "Schedule")
+        .await?;
+    ensure!(
+        tried["daily_snapshot_retention_days"] == 20 && tried["dry_run"] == true,
+        "{tried}"
+    );
+    let kept = live.shows("schedule show", &["shop"], "Schedule").await?;
+    ensure!(
+        kept["daily_snapshot_retention_days"] == 8,
+        "--dry-run changed the schedule: {kept}"
+    );
     let timeline = live.shows("timeline", &["shop"], "Timeline").await?;
     ensure!(timeline["ranges"][0]["replica_set"] == "shop/rs0", "{timeline}");
 
-    let looked = live.shows("groom run", &["shop", "--dry-run"], "list of Groom").await?;
-    ensure!(looked[0]["last"]["dry_run"] == true, "{looked}");
-    let groomed = live.shows("groom run", &["shop"], "list of Groom").await?;
-    ensure!(groomed[0]["last"]["dry_run"] == false, "{groomed}");
-    let asked = live.shows("groom run", &["shop", "--no-wait"], "list of Groom").await?;
-    ensure!(asked[0]["asked_ms"].is_i64(), "--no-wait waited: {asked}");
-    live.shows("groom status", &["shop"], "list of Groom").await?;
+    for name in ["groom", "prune"] {
+        let (run, status) = (format!("{name} run"), format!("{name} status"));
+        let looked = live.shows(&run, &["shop", "--dry-run"], "list of Groom").await?;
+        ensure!(looked[0]["last"]["dry_run"] == true, "{looked}");
+        let groomed = live.shows(&run, &["shop"], "list of Groom").await?;
+        ensure!(groomed[0]["last"]["dry_run"] == false, "{groomed}");
+        let asked = live.shows(&run, &["shop", "--no-wait"], "list of Groom").await?;
+        ensure!(asked[0]["asked_ms"].is_i64(), "--no-wait waited: {asked}");
+        let is_done = |shown: &Value| shown[0]["asked_ms"].is_null().then_some(());
+        live.headwater
+            .until("a garbage collection", &[name, "status", "shop"], is_done)
+            .await?;
+        let shown = live.shows(&status, &["shop"], "list of Groom").await?;
+        ensure!(shown[0]["last"]["dry_run"] == false, "{shown}");
+    }
     Ok(())
 }
 
@@ -179,6 +203,16 @@ pub async fn checks(live: &Live, snapshot: &str) -> Result<()> {
     // The present names of these commands.
     let data = live.shows("verify data", &["shop", "--full"], "Check").await?;
     ensure!(data["kind"] == "data" && data["state"] == "sound", "{data}");
+    for (command, flag) in [("check", "--full"), ("verify data", "--data")] {
+        let one = live
+            .shows(command, &["shop", flag, "--snapshot", snapshot], "Check")
+            .await?;
+        ensure!(one["kind"] == "data" && one["snapshot"] == snapshot, "{one}");
+    }
+    for command in ["verify data", "verify restore"] {
+        let asked = live.shows(command, &["shop", "--no-wait"], "Check").await?;
+        ensure!(asked["state"] == "running", "--no-wait waited: {asked}");
+    }
     let restore = live
         .shows("verify restore", &["shop", "--at", "latest"], "Check")
         .await?;

@@ -4,19 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use headwater_model::DeploymentName;
-use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::admin::{
-    AddDeployment, AgentView, ClusterView, DeploymentView, EncryptionView, NodeView, Position, Range, ReplicaSetStatus,
-    RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView, Status, Timeline,
+    AddDeployment, AgentView, ChangeSource, ClusterView, DeploymentView, EncryptionView, NodeView, Position, Range,
+    ReplicaSetStatus, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView,
+    SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{
     BalancerCommand, BalancerOutcome, BalancerReport, DeploymentFault, OpenReply, OpenRequest, OplogAck, OrdersReply,
-    OrdersRequest, PollReply, PollRequest, Refusal, StreamFault, SyncEnd,
+    OrdersRequest, PollReply, PollRequest, Refusal, SourceTried, StreamFault, SyncEnd,
 };
+use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
+use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
-use headwater_protocol::retention::{GroomRequest, GroomView, ScheduleChange, ScheduleView, SnapshotChange};
+use headwater_protocol::lists::{Namespaces, NamespacesRequest, Overview, PlanRequest};
+use headwater_protocol::past::{
+    BsonBatch, Burst, ChangesRequest, CollectionDiff, DefinitionsRequest, DiffRequest, DocumentDiff, DocumentVersion,
+    PastLine, QueryRequest, RewindRequest, RewindView, ScanRequest, VersionsRequest,
+};
+use headwater_protocol::retention::{
+    ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleView, SnapshotChange,
+};
 use headwater_tests::released::List;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -201,6 +211,14 @@ pub fn all() -> Result<Vec<Document>> {
         read::<OpenReply>("OpenReply")?,
         read::<OplogAck>("OplogAck")?,
         answer("PollReply", &poll_replies()?),
+        read::<HoldsView>("Holds")?,
+        read::<CallerView>("Caller")?,
+        read::<Overview>("Overview")?,
+        read::<Namespaces>("Namespaces")?,
+        read::<Diagnosis>("Diagnosis")?,
+        read::<NodeReport>("NodeReport")?,
+        answer("SourceChanged", &changed_sources()?),
+        answer("PastLine", &past_lines()?),
     ];
     let order = joined::<RestoreOrder>(values::<RestoreRequest>()?, json!({ "token": 7 }))?;
     let requests = vec![
@@ -208,7 +226,7 @@ pub fn all() -> Result<Vec<Document>> {
         sent::<SnapshotChange>("SnapshotChange")?,
         sent::<ScheduleChange>("ScheduleChange")?,
         sent::<GroomRequest>("GroomRequest")?,
-        sent::<RestoreRequest>("RestoreRequest")?,
+        request::<PlanRequest>("RestoreRequest", &plan_requests()?, names::<RestoreRequest>()?)?,
         request::<RestoreOrder>("RestoreOrder", &order, names::<RestoreRequest>()?)?,
         sent::<CheckRequest>("CheckRequest")?,
         sent::<VerificationRequest>("ProofRequest")?,
@@ -218,8 +236,71 @@ pub fn all() -> Result<Vec<Document>> {
         sent::<OpenRequest>("OpenRequest")?,
         sent::<SyncEnd>("SyncEnd")?,
         request::<PollRequest>("PollRequest", &poll_requests()?, names::<PollRequest>()?)?,
+        sent::<ChangeSource>("ChangeSource")?,
+        sent::<HoldRequest>("HoldRequest")?,
+        sent::<ExpectedPurges>("ExpectedPurges")?,
+        request::<NamespacesRequest>("NamespacesRequest", &namespaces_requests()?, &[])?,
+        sent::<QueryRequest>("QueryRequest")?,
+        sent::<DefinitionsRequest>("DefinitionsRequest")?,
+        sent::<ScanRequest>("ScanRequest")?,
+        sent::<ChangesRequest>("ChangesRequest")?,
+        sent::<VersionsRequest>("VersionsRequest")?,
+        sent::<DiffRequest>("DiffRequest")?,
+        sent::<RewindRequest>("RewindRequest")?,
     ];
     Ok([parts, answers, requests].concat())
+}
+
+fn changed_sources() -> Result<Vec<Value>> {
+    let with = |untried| {
+        joined::<SourceChanged>(
+            values::<DeploymentView>()?,
+            json!({ "resync": true, "untried": untried }),
+        )
+    };
+    Ok([with(Some("a"))?, with(None)?].concat())
+}
+
+fn plan_requests() -> Result<Vec<Value>> {
+    let with = |limit| joined::<PlanRequest>(values::<RestoreRequest>()?, json!({ "limit": limit }));
+    Ok([with(Some(7))?, with(None)?].concat())
+}
+
+fn namespaces_requests() -> Result<Vec<Value>> {
+    let instants = || {
+        anyhow::Ok(
+            values::<HoldRequest>()?
+                .iter()
+                .map(|hold| json!({ "at": hold["at"] }))
+                .collect(),
+        )
+    };
+    let whole =
+        json!({ "replica_set": "a", "databases": true, "database": "a", "search": "", "offset": 7, "limit": 7 });
+    Ok([
+        joined::<NamespacesRequest>(instants()?, whole)?,
+        joined::<NamespacesRequest>(instants()?, json!({}))?,
+    ]
+    .concat())
+}
+
+/// Every kind of line, and every form of those that hold a document.
+fn past_lines() -> Result<Vec<Value>> {
+    let mut lines = values::<PastLine>()?;
+    for (kind, forms) in [
+        ("batch", values::<BsonBatch>()?),
+        ("burst", values::<Burst>()?),
+        ("version", values::<DocumentVersion>()?),
+        ("difference", values::<DocumentDiff>()?),
+        ("collection", values::<CollectionDiff>()?),
+        ("rewind", values::<RewindView>()?),
+        ("error", values::<Refusal>()?),
+    ] {
+        for form in forms {
+            lines.push(again::<PastLine>(json!({ kind: form }))?);
+        }
+    }
+    Ok(lines)
 }
 
 /// Faults, whose variants are named in a field.
@@ -254,6 +335,16 @@ fn orders_requests() -> Result<Vec<Value>> {
     ] {
         whole[field] = json!([value]);
     }
+    let tried = |set: Option<&str>, fault| SourceTried {
+        trial: 7,
+        deployment: deployment.clone(),
+        set: set.map(str::to_owned),
+        cluster: set.map(str::to_owned),
+        fault,
+    };
+    let mut trials = Vec::from(faults().map(|fault| tried(None, Some(fault))));
+    trials.push(tried(Some("a"), None));
+    whole["tried"] = serde_json::to_value(trials)?;
     Ok(vec![again::<OrdersRequest>(whole)?, without])
 }
 
@@ -272,10 +363,23 @@ fn poll_requests() -> Result<Vec<Value>> {
     ];
     let bare = serde_json::to_value(bare::<PollRequest>()?)?;
     let faults = faults();
+    let comparisons = [
+        CompareOutcome::Reading,
+        CompareOutcome::Read {
+            digest: ContentDigest::default(),
+            until: crate::made::bare()?,
+        },
+        CompareOutcome::Gone,
+        CompareOutcome::Failed { why: text() },
+    ];
     let mut found = Vec::new();
-    for (n, outcome) in outcomes.into_iter().enumerate() {
+    for (n, (outcome, compared)) in outcomes.into_iter().zip(comparisons).enumerate() {
         let mut whole = bare.clone();
         whole["source_last"] = values::<headwater_model::Optime>()?.swap_remove(0);
+        whole["source_newest"] = whole["source_last"].clone();
+        whole["clock_ms"] = json!(7);
+        whole["source_ahead_ms"] = json!(7);
+        whole["compared"] = json!({ "number": 7, "outcome": compared });
         whole["scan"] = values::<headwater_protocol::agent::ScanProgress>()?.swap_remove(0);
         whole["noted"] = values::<headwater_protocol::agent::NoopEntry>()?.swap_remove(0);
         whole["fault"] = serde_json::to_value(&faults[n % faults.len()])?;
@@ -298,6 +402,17 @@ fn poll_replies() -> Result<Vec<Value>> {
         whole["fetch"] = json!([values::<headwater_protocol::agent::FetchRequest>()?.swap_remove(0)]);
         whole["note"] = values::<headwater_protocol::agent::NoopOrder>()?.swap_remove(0);
         whole["balancer"] = json!({ "step": 7, "wish": command });
+        found.push(again::<PollReply>(whole)?);
+    }
+    let mut orders = values::<CompareOrder>()?;
+    for read in values::<DocumentsRead>()? {
+        let mut order = orders[0].clone();
+        order["read"] = json!({ "documents": read });
+        orders.push(order);
+    }
+    for order in orders {
+        let mut whole = bare.clone();
+        whole["compare"] = order;
         found.push(again::<PollReply>(whole)?);
     }
     found.push(bare);

@@ -85,6 +85,42 @@ pub async fn stores_are_found(place: &Place) -> Result<()> {
     Ok(())
 }
 
+/// A host that a variable names as the cloud's metadata service is not asked through the proxy of a store. The credentials
+/// are given, so the program asks only the store, and store, proxy and named host are all this test.
+pub async fn metadata_hosts_bypass_the_proxy(place: &Place) -> Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let host = listener.local_addr()?.to_string();
+    let here = format!("http://{host}");
+    let store = format!("s3://bucket/prefix?endpoint={here}&proxy={here}");
+    let to = format!("file:{}", place.folder.join("to").display());
+    for variable in [
+        None,
+        Some(("AWS_METADATA_ENDPOINT", &here)),
+        Some(("AWS_CONTAINER_CREDENTIALS_FULL_URI", &here)),
+        Some(("IDENTITY_ENDPOINT", &here)),
+        Some(("MSI_ENDPOINT", &here)),
+        Some(("GCE_METADATA_HOST", &host)),
+        Some(("GCE_METADATA_ROOT", &host)),
+        Some(("GCE_METADATA_IP", &host)),
+    ] {
+        let mut command = place
+            .headwater
+            .command(["store", "move", "--store", &store, "--to", &to, "--dry-run"]);
+        command.env_clear().env("HOME", &place.folder).envs(variable);
+        command.envs([
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "s"),
+            ("AWS_REGION", "eu-west-9"),
+        ]);
+        let (ended, asked) = heard(&listener, command).await?;
+        // A request to a proxy has a whole URL, and a direct one only a path.
+        let wanted = if variable.is_some() { "/bucket" } else { &here };
+        let target = asked.split(' ').nth(1).unwrap_or_default();
+        ensure!(target.starts_with(wanted), "{variable:?}: {ended:?}\n{asked}");
+    }
+    Ok(())
+}
+
 /// A quickstart stores its data in the user's data directory, and a pointer to itself for the user's other commands.
 pub async fn a_quickstart_is_found(place: &Place) -> Result<()> {
     let (data, state) = (place.folder.join("data"), place.folder.join("state"));
@@ -102,16 +138,19 @@ pub async fn a_quickstart_is_found(place: &Place) -> Result<()> {
     };
     let address = place.headwater.service().replace("http://", "");
     let uri = format!("mongodb://{address}/?serverSelectionTimeoutMS=500");
-    for (variables, data, state) in [
-        (&home[..], data.clone(), state.clone()),
+    let file = place.folder.join("source.uri").display().to_string();
+    std::fs::write(&file, &uri)?;
+    for ([flag, source], variables, data, state) in [
+        (["--uri", &uri], &home[..], data.clone(), state.clone()),
         (
+            ["--uri-file", &file],
             &home[2..],
             place.folder.join(".local/share"),
             place.folder.join(".local/state"),
         ),
     ] {
         let mut command = at_home(
-            &["quickstart", "--uri", &uri, "--name", "mine", "--listen", &address],
+            &["quickstart", flag, source, "--name", "mine", "--listen", &address],
             variables,
         );
         let mut quickstart = Process::start("headwater quickstart", command.stderr(std::process::Stdio::null()))?;
@@ -130,7 +169,7 @@ pub async fn a_quickstart_is_found(place: &Place) -> Result<()> {
         );
         until("the deployment of the quickstart", || async {
             let listed = Headwater::end(at_home(&["deployment", "list"], variables)).await?;
-            Ok((listed.code == 0 && listed.stdout.contains("mine")).then_some(()))
+            Ok((listed.code == 0 && listed.stdout.contains("mine") && listed.stdout.contains(&address)).then_some(()))
         })
         .await?;
         quickstart.stop().await?;

@@ -13,7 +13,6 @@ use tokio::net::TcpSocket;
 
 use crate::documents;
 
-const VERSION: &str = "6.0.5";
 /// The settings file of the daemon, without the paths of its keys.
 const SETTINGS: &str = "
 snapshots:
@@ -51,8 +50,8 @@ impl Live {
     /// Starts all processes, and waits until the initial sync is complete.
     pub async fn start() -> Result<Live> {
         let env = TestEnvironment::new().await?;
-        let source = ReplicaSetSpec::single(VERSION).not_replayable();
-        let (source, target) = tokio::try_join!(env.replica_set(source), env.mongod(MongodSpec::new(VERSION)))?;
+        let source = ReplicaSetSpec::single().not_replayable();
+        let (source, target) = tokio::try_join!(env.replica_set(source), env.mongod(MongodSpec::default()))?;
         fill(&source).await?;
         let hook = Hook::start().await?;
         let unused = TcpSocket::new_v4()?;
@@ -67,6 +66,7 @@ impl Live {
         let settings_text = SETTINGS.replace("  deployments:", &own) + &format!("  webhook: {}\n", hook.url("http"));
         std::fs::write(&settings, settings_text)?;
         let mut headwater = headwater.with_env("HEADWATER_CONFIG", &settings.display().to_string());
+        headwater = headwater.with_agent_flags(&["--limit-rate", "50MB", "--scans", "1"]);
         headwater.start_daemon().await?;
 
         let promised = released::all("documents")?.into_iter();
@@ -110,7 +110,12 @@ impl Live {
         self.ends_with(code, arguments, &[]).await
     }
 
-    /// The same with environment variables.
+    /// Runs a command line whose arguments have no spaces, and which must end with this exit code.
+    pub async fn says(&self, code: i32, line: &str) -> Result<Ended> {
+        self.ends(code, &line.split_whitespace().collect::<Vec<_>>()).await
+    }
+
+    /// Like [`Live::ends`], with environment variables.
     pub async fn ends_with(&self, code: i32, arguments: &[&str], variables: &[(&str, &str)]) -> Result<Ended> {
         let mut command = self.headwater.command(arguments);
         command.envs(variables.iter().copied());

@@ -120,7 +120,8 @@ impl<'de> de::Deserializer<'de> for &mut Maker {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        visitor.visit_bool(true)
+        // Some fields are left out when they are false.
+        visitor.visit_bool(!self.is_bare())
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {

@@ -14,6 +14,8 @@ mod environment;
 mod live;
 mod made;
 mod metrics;
+mod operating;
+mod past;
 mod people;
 mod restoring;
 mod routes;
@@ -25,7 +27,7 @@ mod verifications;
 use std::future::Future;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::released;
+use headwater_tests::{TestEnvironment, released};
 use tokio::time::Instant;
 
 use alone::Place;
@@ -41,6 +43,11 @@ fn settings_are_those_of_every_release() -> Result<()> {
         released::require_kept("settings", &version, &promised, &settings::within(&promised)?)?;
     }
     Ok(())
+}
+
+#[test]
+fn values_of_settings_reach_the_daemon() -> Result<()> {
+    settings::values_are_read()
 }
 
 #[test]
@@ -83,12 +90,18 @@ fn every_entry_has_a_test() -> Result<()> {
 /// Interfaces of daemons that need no database.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_is_configured_as_in_every_release() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let place = |name: &str| Place::new(&folder.path().join(name));
+    let env = TestEnvironment::new().await?;
+    let place = |name: &str| Place::new(&env.path().join(name));
     step("configured_by_flags", alone::configured_by_flags(&place("flags")?)).await?;
     step("every_setting_is_read", alone::every_setting_is_read(&place("wrong")?)).await?;
+    step("bootstrapped", alone::bootstrapped(&place("bootstrap")?)).await?;
     let environment = place("environment")?;
     step("stores_are_found", environment::stores_are_found(&environment)).await?;
+    step(
+        "metadata_hosts",
+        environment::metadata_hosts_bypass_the_proxy(&environment),
+    )
+    .await?;
     step(
         "a_quickstart_is_found",
         environment::a_quickstart_is_found(&environment),
@@ -109,6 +122,19 @@ async fn step<T>(name: &str, part: impl Future<Output = Result<T>>) -> Result<T>
     outcome.with_context(|| name.to_owned())
 }
 
+async fn the_past_is_read(live: &Live) -> Result<()> {
+    let history = past::write_history(live).await?;
+    step("queries", past::queries(live, &history)).await?;
+    step("changes_and_versions", past::changes_and_versions(live, &history)).await?;
+    step("differences", past::differences(live, &history)).await?;
+    step("opened", past::opened(live, &history)).await?;
+    step("limits", past::limits(live, &history)).await?;
+    step("lines_by_http", past::lines_by_http(live, &history)).await?;
+    step("bson_by_http", past::bson_by_http(live, &history)).await?;
+    step("namespaces", past::namespaces(live, &history)).await?;
+    step("rewound", past::rewound(live, &history)).await
+}
+
 /// Uses every interface of one daemon, whose answers must have everything that each release promised.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
@@ -121,7 +147,16 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     step("shells", shells::bash_completes(&live)).await?;
     step("until_complete", live.until_complete()).await?;
     let kept = step("snapshots", backups::snapshots(&live)).await?;
-    step("at_every_form", restoring::at_every_form_of_an_instant(&live, &kept)).await?;
+    let of_shop = async {
+        step("at_every_form", restoring::at_every_form_of_an_instant(&live, &kept)).await?;
+        step("past", the_past_is_read(&live)).await?;
+        step("holds", operating::holds(&live)).await?;
+        step("comparisons", operating::comparisons(&live)).await
+    };
+    tokio::try_join!(
+        of_shop,
+        step("a_second_deployment", operating::a_second_deployment(&live))
+    )?;
 
     // An agent counts as down after ten seconds. Meanwhile come the tests that need none.
     live.headwater.agent()?.stop().await?;
@@ -138,6 +173,12 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     let metrics = step("metrics", asking::metrics(&live)).await?;
     released::require("metrics", "Metrics, with type and labels", &metrics)?;
     step("followed_and_cancelled", restoring::followed_and_cancelled(&live)).await?;
+    step("resumed", restoring::resumed(&live)).await?;
+    step("options_by_http", restoring::options_by_http(&live)).await?;
+    step("overviews", operating::overviews(&live)).await?;
+    step("manuals", operating::manuals(&live)).await?;
+    step("limits_of_agents", operating::limits_of_agents(&live)).await?;
+    step("recovery_kits", operating::recovery_kits(&live)).await?;
     step("keys", people::keys(&live)).await?;
     step("cluster", people::cluster(&live)).await?;
     step("master_keys", people::master_keys(&live)).await?;
@@ -149,9 +190,19 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     live.headwater.start_agent().await?;
     step("ends", backups::ends_of_deployments(&live)).await?;
     let place = Place::new(&live.env.new_folder("alone")?)?;
-    let recovered = step(
-        "configured_by_a_settings_file",
-        alone::configured_by_a_settings_file(&place),
+    // That test removes a node, and gives an agent the address of the daemon as a source, where it does not speak HTTP.
+    live.env.expect_error("this node was removed from its cluster");
+    live.env.expect_error("request parse error");
+    let (recovered, ()) = tokio::try_join!(
+        step(
+            "configured_by_a_settings_file",
+            alone::configured_by_a_settings_file(&place)
+        ),
+        step("diagnoses", operating::diagnoses(&live)),
+    )?;
+    step(
+        "a_difference_is_reported",
+        operating::a_difference_is_reported(&mut live),
     )
     .await?;
     live.printed(|printed| documents::describe("headwater cluster recover", &recovered, printed));

@@ -1,5 +1,6 @@
 //! Keys, nodes, alerts, and the program's own documentation.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -8,6 +9,12 @@ use serde_json::Value;
 
 use crate::documents;
 use crate::live::Live;
+
+/// Other names of commands, with the names that their help shows.
+const ALIASES: [(&str, &str); 2] = [
+    ("headwater encryption", "headwater key"),
+    ("headwater prune", "headwater groom"),
+];
 
 /// `access`: keys are created, listed and revoked; the audit log names what was done.
 pub async fn keys(live: &Live) -> Result<()> {
@@ -29,6 +36,9 @@ pub async fn keys(live: &Live) -> Result<()> {
 
     let listed = live.shows("access list", &[], "list of Key").await?;
     ensure!(listed.to_string().contains("\"alice\""), "{listed}");
+    let would = live.shows("access revoke --dry-run", &["alice"], "").await?;
+    ensure!(would["key"]["name"] == "alice", "{would}");
+    live.ends_with(0, &["deployment", "list"], &as_viewer).await?;
     live.shows("access revoke", &["alice"], "").await?;
     live.ends_with(6, &["status"], &as_viewer).await?;
     let entries = live.shows("access log", &[], "list of Deed").await?;
@@ -77,6 +87,8 @@ pub async fn cluster(live: &Live) -> Result<()> {
         let how = live.ends(0, &["cluster", command]).await?;
         ensure!(how.stdout.contains("--join"), "{how:?}");
     }
+    let would = live.shows("cluster remove --dry-run", &[&node], "").await?;
+    ensure!(would["node"] == status["node"] && would["dry_run"] == true, "{would}");
     live.ends(4, &["cluster", "remove", "99"]).await?;
     Ok(())
 }
@@ -96,6 +108,14 @@ pub async fn master_keys(live: &Live) -> Result<()> {
         "{rotated}"
     );
     ensure!(rotated[0]["deployment"] == "shop", "{rotated}");
+
+    // The other name of these commands.
+    let third = live.ends(0, &["encryption", "new", "third"]).await?.stdout;
+    std::fs::write(&file, third + &std::fs::read_to_string(&file)?)?;
+    let rotated = live.shows("encryption rotate", &["shop"], "").await?;
+    ensure!(rotated[0]["master_key"] == "third", "{rotated}");
+    let listed = live.shows("encryption list", &[], "list of Deployment").await?;
+    ensure!(listed.to_string().contains("\"master_key\":\"third\""), "{listed}");
     Ok(())
 }
 
@@ -168,16 +188,20 @@ pub async fn help(live: &Live) -> Result<()> {
         let version = live.ends(0, &[flag]).await?.stdout;
         ensure!(version.starts_with("headwater "), "{version}");
     }
-    for (_, commands) in released::all("commands")? {
-        let names = commands
-            .names()
-            .filter(|name| !name.contains(" -") && !name.contains('<'));
-        for name in names {
-            let command: Vec<&str> = name.split(' ').skip(1).collect();
-            for flag in ["-h", "--help"] {
-                let help = live.ends(0, &[&command[..], &[flag]].concat()).await?.stdout;
-                ensure!(help.contains(&format!("Usage: {name}")), "{name} {flag}: {help}");
-            }
+    let releases = released::all("commands")?;
+    let names = releases.iter().flat_map(|(_, commands)| commands.names());
+    let names: BTreeSet<&str> = names
+        .filter(|name| !name.contains(" -") && !name.contains('<'))
+        .collect();
+    for name in names {
+        let command: Vec<&str> = name.split(' ').skip(1).collect();
+        // The help of an alias has the name of its command.
+        let shown = ALIASES
+            .iter()
+            .fold(name.to_owned(), |name, (alias, command)| name.replace(alias, command));
+        for flag in ["-h", "--help"] {
+            let help = live.ends(0, &[&command[..], &[flag]].concat()).await?.stdout;
+            ensure!(help.contains(&format!("Usage: {shown}")), "{name} {flag}: {help}");
         }
     }
     Ok(())
@@ -207,6 +231,11 @@ pub async fn stores(live: &Live) -> Result<()> {
         "--dry-run",
     ];
     let plan = live.shows("cluster recover", &recover, "").await?;
+    // These are null for a replica set whose initial sync is running. The store may not know of one yet.
+    for field in ["head", "oplog"] {
+        let name = format!("headwater cluster recover.replica_sets[].{field}");
+        live.printed(|printed| printed.add(&name, ["or null"]));
+    }
     let sets = plan["replica_sets"].as_array().into_iter().flatten();
     let shop = sets
         .into_iter()

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::{Process, until};
+use serde_json::{Value, json};
 
 use crate::live::{Live, until_running};
+use crate::past::with;
 
 /// The options that select and rename namespaces, in a plan and in a directory.
 pub async fn into_directories_and_archives(live: &Live) -> Result<()> {
@@ -214,5 +216,84 @@ pub async fn followed_and_cancelled(live: &Live) -> Result<()> {
         .shows("restores wait", &[&finished["id"].to_string()], "Restore")
         .await?;
     ensure!(waited["id"] == finished["id"], "{waited}");
+    Ok(())
+}
+
+/// A restore that has failed continues when it is resumed. Its target comes from a file.
+pub async fn resumed(live: &Live) -> Result<()> {
+    let file = live.new_path("target.uri")?;
+    std::fs::write(&file, live.target.uri())?;
+    let admin = live.target.client().database("admin");
+    let data = doc! { "failCommands": ["createIndexes"], "errorCode": 13 };
+    let fail = |mode: &str| doc! { "configureFailPoint": "failCommand", "mode": mode, "data": data.clone() };
+    let restore = format!(
+        "restore shop --at latest --ns-include shop.orders --ns-rename shop.*=resumed.* --to-uri-file {file} --yes"
+    );
+    admin.run_command(fail("alwaysOn")).await?;
+    let failed = live.says(1, &restore).await;
+    admin.run_command(fail("off")).await?;
+    let failed = failed?.stderr;
+    let (_, id) = failed.split_once("restores resume ").with_context(|| failed.clone())?;
+    let id: String = id.chars().take_while(char::is_ascii_digit).collect();
+    let done = live.shows("restores resume", &[&id], "Restore").await?;
+    let orders = live
+        .target
+        .client()
+        .database("resumed")
+        .collection::<Document>("orders");
+    ensure!(
+        done["state"] == "finished" && orders.list_index_names().await?.len() == 2,
+        "{done}"
+    );
+    Ok(())
+}
+
+/// The fields of a request about accounts, expiry and older targets, in a plan and in a restore.
+pub async fn options_by_http(live: &Live) -> Result<()> {
+    let target = live.target.client();
+    let (admin, shop) = (target.database("admin"), target.database("shop"));
+    shop.run_command(doc! { "dropAllUsersFromDatabase": 1 }).await?;
+    // With the features of the release before, the target counts as older than the source.
+    let release: u32 = live.source.release().split('.').next().unwrap_or_default().parse()?;
+    let mut older = doc! { "setFeatureCompatibilityVersion": format!("{}.0", release - 1) };
+    if release >= 7 {
+        older.insert("confirm", true);
+    }
+    admin.run_command(older).await?;
+
+    let (plan, start) = (
+        "POST /api/v1/deployments/shop/restores/plan",
+        "POST /api/v1/deployments/shop/restores",
+    );
+    let plain = json!({ "at": "latest", "to": { "uri": live.target.uri() }, "include": ["past.*"], "with_users": true, "drop": true });
+    let refused = live.answer(plan, Some(&plain)).await;
+    ensure!(
+        refused
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("--allow-older-target")),
+        "{refused:?}"
+    );
+    let allowed = with(&plain, &json!({ "allow_older_target": true }));
+    let all = with(&allowed, &json!({ "all_users": true, "no_expiry": true }));
+    let lengths =
+        |plan: &Value| ["accounts", "expiring", "namespaces"].map(|list| plan[list].as_array().map_or(0, Vec::len));
+    for (request, wanted) in [(&allowed, [0, 1, 4]), (&with(&all, &json!({ "limit": 1 })), [1, 0, 1])] {
+        let planned = live.answer(plan, Some(request)).await?;
+        ensure!(lengths(&planned) == wanted, "{request}: {planned}");
+    }
+
+    let started = live.answer(start, Some(&all)).await?;
+    live.says(0, &format!("restores wait {}", started["id"])).await?;
+    let users = shop.run_command(doc! { "usersInfo": 1 }).await?;
+    ensure!(users.get_array("users")?.len() == 1, "all_users does nothing: {users}");
+    let indexes = target
+        .database("past")
+        .run_command(doc! { "listIndexes": "people" })
+        .await?
+        .to_string();
+    ensure!(
+        indexes.contains("seen_1") && !indexes.contains(": 3600"),
+        "no_expiry does nothing: {indexes}"
+    );
     Ok(())
 }

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use headwater_tests::released::List;
 
-/// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them.
+/// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
+/// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 52] = [
+pub const ROUTES: [(&str, &str, &str); 71] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -25,8 +26,8 @@ pub const ROUTES: [(&str, &str, &str); 52] = [
     ("POST /api/v1/deployments/{name}/snapshots", "", "Snapshot"),
     ("GET /api/v1/deployments/{name}/snapshots/{id}", "", "Snapshot"),
     ("POST /api/v1/deployments/{name}/snapshots/{id}", "SnapshotChange", "Snapshot"),
-    ("DELETE /api/v1/deployments/{name}/snapshots/{id}", "", "{}"),
-    ("GET /api/v1/deployments/{name}/schedule", "", "Schedule"),
+    ("DELETE /api/v1/deployments/{name}/snapshots/{id}", "?force", "{}"),
+    ("GET /api/v1/deployments/{name}/schedule", "?change", "Schedule"),
     ("POST /api/v1/deployments/{name}/schedule", "ScheduleChange", "Schedule"),
     ("GET /api/v1/deployments/{name}/groom", "", "list of Groom"),
     ("POST /api/v1/deployments/{name}/groom", "GroomRequest", "list of Groom"),
@@ -52,6 +53,25 @@ pub const ROUTES: [(&str, &str, &str); 52] = [
     ("POST /api/v1/access/keys", "CreateKey", "CreatedKey"),
     ("DELETE /api/v1/access/keys/{key}", "", "{}"),
     ("GET /api/v1/access/log", "", "list of Deed"),
+    ("GET /api/v1/openapi.json", "", "a description of the API"),
+    ("GET /api/v1/overview", "?limit, ?offset, ?search", "Overview"),
+    ("GET /api/v1/doctor", "", "list of Diagnosis"),
+    ("GET /api/v1/support", "", "list of NodeReport"),
+    ("GET /api/v1/access/caller", "", "Caller"),
+    ("POST /api/v1/restores/{id}/resume", "", "Restore"),
+    ("POST /api/v1/deployments/{name}/source", "ChangeSource", "SourceChanged"),
+    ("GET /api/v1/deployments/{name}/holds", "", "Holds"),
+    ("POST /api/v1/deployments/{name}/holds", "HoldRequest", "Holds"),
+    ("DELETE /api/v1/deployments/{name}/holds/{number}", "", "Holds"),
+    ("POST /api/v1/deployments/{name}/purges", "ExpectedPurges", "Holds"),
+    ("POST /api/v1/deployments/{name}/namespaces", "NamespacesRequest", "Namespaces"),
+    ("POST /api/v1/deployments/{name}/query", "QueryRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/changes", "ChangesRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/versions", "VersionsRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/diff", "DiffRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/rewind", "RewindRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/definitions", "DefinitionsRequest", "lines of PastLine with BSON"),
+    ("POST /api/v1/deployments/{name}/scan", "ScanRequest", "lines of PastLine with BSON"),
     ("POST /agent/v1/orders", "OrdersRequest", "OrdersReply"),
     ("POST /agent/v1/{deployment}/{set}/open", "OpenRequest", "OpenReply"),
     ("POST /agent/v1/{deployment}/{set}/sync/begin", "a frame", "{}"),
@@ -88,12 +108,15 @@ pub fn list() -> Result<List> {
     for (route, takes, gives) in ROUTES {
         // A missing route is found by the comparison of the lists.
         if list.facts(route).is_some() {
-            let takes = Some(takes)
+            let takes = takes
+                .split(", ")
                 .filter(|takes| !takes.is_empty())
                 .map(|takes| format!("takes {takes}"));
-            list.add(route, takes.into_iter().chain([format!("gives {gives}")]));
+            list.add(route, takes.chain([format!("gives {gives}")]));
         }
     }
+    let unknown = list.names().find(|name| ROUTES.iter().all(|(route, ..)| route != name));
+    ensure!(unknown.is_none(), "{unknown:?} is missing from ROUTES");
     Ok(list)
 }
 

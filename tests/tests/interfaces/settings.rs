@@ -109,3 +109,25 @@ pub fn within(released: &List) -> Result<List> {
     }
     Ok(present)
 }
+
+/// Each setting sets the value that a daemon works with, in its unit.
+pub fn values_are_read() -> Result<()> {
+    let text = "alerts:\n  lossShare: 20%\n  lossWithin: 3m\n  oplogLag: 7m\nencryption:\n  byDefault: \"on\"\n  \
+                masterKeyFile: keys\nchecks:\n  fullScanInterval: 3d\n  restoreTestInterval: 2h\n  sourceInterval: 5h\n";
+    let settings = Settings::resolve(&Sources {
+        flags: Vec::new(),
+        env: &|_| None,
+        file: Some(("headwater.yaml", text)),
+    })?;
+    let values = [
+        settings.alert_loss_percent,
+        settings.alert_loss_within_seconds,
+        settings.alert_oplog_behind_seconds,
+        settings.scrub_cycle_days,
+        settings.verification_interval_seconds,
+        settings.comparison_interval_seconds,
+    ];
+    ensure!(values == [20, 180, 420, 3, 7200, 18_000], "{values:?}");
+    ensure!(settings.encrypt, "encryption.byDefault does nothing");
+    Ok(())
+}

@@ -21,8 +21,8 @@ pub fn list() -> Result<List> {
     }
     for guide in GUIDES {
         let text = std::fs::read_to_string(root().join(guide))?;
-        // Variables of Headwater itself are found in the sources.
-        let is_foreign = |name: &&str| is_variable(name) && !name.starts_with("HEADWATER_");
+        // Variables of Headwater itself are found in the sources. Names that begin with `O_` are flags of `open(2)`.
+        let is_foreign = |name: &&str| is_variable(name) && !name.starts_with("HEADWATER_") && !name.starts_with("O_");
         for name in text.split('`').filter(is_foreign) {
             list.add(name, NOTHING);
         }

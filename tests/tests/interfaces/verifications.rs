@@ -1,4 +1,4 @@
-//! Names a test for each entry of the lists: `tests/interfaces/verifications.txt`.
+//! Names a test for each entry of the lists: `tests/interfaces/proofs.txt`.
 //!
 //! A line in brackets names a file and a function; below it are the entries that the function tests. Fields of answers and
 //! metrics need no line, since every answer that [`crate::live`] gets is checked for them.
