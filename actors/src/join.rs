@@ -179,7 +179,7 @@ pub async fn keep_claims(apart: Vec<Arc<dyn Objects>>, cluster: String) {
 }
 
 /// Refuses a store that needs a newer program, before anything is written to it. A store that does not answer is let
-/// through: it was checked when this node joined, and an older program cannot read the control state either.
+/// through: it was checked when this node joined, and a program refuses control data that it cannot read.
 async fn refuse_newer(objects: &dyn Objects, program: Program) -> Result<(), StoreError> {
     match release::check(objects, program.level.0, &program.version.to_string()).await {
         Err(StoreError::Unavailable { .. }) => Ok(()),

@@ -35,7 +35,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: agent}
       containers:
         - name: agent
-          image: headwater:0.2.0
+          image: headwater:0.3.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

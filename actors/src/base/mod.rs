@@ -7,6 +7,7 @@ pub mod context;
 pub mod encryption;
 pub mod error;
 pub mod machine;
+pub(crate) mod needs;
 pub mod outlines;
 pub mod settings;
 pub mod source_guard;

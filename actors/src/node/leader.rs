@@ -6,12 +6,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
-use headwater_cluster::codec::Version;
 use headwater_cluster::placement::{self, NodeHealth};
 use headwater_cluster::{Command, NodeId, Program, leases, levels};
-use headwater_store::release::{self, Needs};
+use headwater_store::release;
 use tokio::time::Instant;
 
+use crate::base::needs::needs;
 use crate::node::Node;
 
 const EVERY: Duration = Duration::from_millis(200);
@@ -162,11 +162,7 @@ impl Node {
         let control = &self.ctx.control;
         let planned = || levels::plan(&control.state(), control.members().into_keys(), &self.programs());
         let Some((level, _)) = planned() else { return };
-        let needs = Needs {
-            level: level.0,
-            version: level.first_release().unwrap_or(Version::OWN).to_string(),
-        };
-        if let Err(error) = release::announce(&*self.ctx.objects, &needs).await {
+        if let Err(error) = release::announce(&*self.ctx.objects, &needs(level)).await {
             tracing::warn!(
                 "every node is upgraded, but this could not be recorded in the store; trying again: {error}"
             );

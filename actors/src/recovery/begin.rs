@@ -13,10 +13,11 @@ use headwater_host::{Host, Kv};
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
-use headwater_store::ownership;
 use headwater_store::repository::prefix;
+use headwater_store::{ownership, release};
 
 use super::plan::RecoveryPlan;
+use crate::base::needs::needs;
 use crate::base::submit::submit;
 use crate::join::FIRST;
 
@@ -152,6 +153,8 @@ async fn take_over_store(
     for other in apart {
         ownership::take_over(other.as_ref(), cluster).await?;
     }
+    // No leader announces the level, since the cluster begins with it.
+    release::announce(objects.as_ref(), &needs(state.level)).await?;
     for (set, record) in &state.replica_sets {
         Fence::claim(objects.clone(), &prefix(set), record.epoch).await?;
     }

@@ -27,10 +27,11 @@ pub enum ControlError {
     /// Nothing was done: the daemon is ending.
     #[error("the cluster's control has stopped on this daemon")]
     Stopped,
-    /// Nothing was done: a node that has not been upgraded yet could not read the command.
+    /// Nothing was done: a node that has not been upgraded yet could not read the command. No command needs a
+    /// level above 2 yet.
     #[error(
         "this needs Headwater {} or newer on every node of the cluster; `headwater cluster status` shows which one is behind",
-        Level::OWN.first_release().unwrap_or(Version::OWN)
+        Level(2).first_release().unwrap_or(Version::OWN)
     )]
     TooNew,
     /// There is no leader. As far as is known, nothing was done.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | format 2 of the control state: new fields and commands |
+//! | 3 | 0.3.0 | nothing stored yet; it may change until that release |
 //!
 //! While daemons are upgraded one after the other, a daemon of any of these versions may lead the cluster or take over
 //! a replica set at any moment. So no daemon writes anything new before the leader has raised the cluster's level,
@@ -22,8 +23,8 @@ pub struct Level(pub u32);
 impl Level {
     /// The level of daemons that do not report one.
     pub const FIRST: Level = Level(1);
-    /// The level of this program.
-    pub const OWN: Level = Level(2);
+    /// The level of this program. A feature names its own level instead, since this one rises with every release.
+    pub const OWN: Level = Level(3);
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST
@@ -34,6 +35,7 @@ impl Level {
         match self.0 {
             1 => Some(Version([0, 1, 0])),
             2 => Some(Version([0, 2, 0])),
+            3 => Some(Version([0, 3, 0])),
             _ => None,
         }
     }
