@@ -67,14 +67,17 @@ Examples:
   headwater restore shop --at -15m --to-dir ./dump         the data of a quarter of an hour ago
 ";
 
-const EXITS: &str = "\
-Exit codes: 0 ok, 1 failed, 2 usage, 4 not found, 5 conflict, 6 key refused, 7 unreachable,
-8 not restorable, 9 verification failed, 10 damaged, 11 alert, 75 retry later, 130 interrupted.
-`headwater explain exit N` explains one.";
+fn exits() -> String {
+    let codes = Exit::ALL.map(|exit| format!("{} {}", exit.code(), exit.name().replace('_', " ")));
+    format!(
+        "Exit codes: {}.\n`headwater explain exit N` explains one.",
+        codes.join(", ")
+    )
+}
 
 /// Continuous backup for MongoDB.
 #[derive(Debug, Parser)]
-#[command(name = "headwater", version, before_help = EXAMPLES, after_help = EXITS)]
+#[command(name = "headwater", version, before_help = EXAMPLES, after_help = exits())]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 pub struct Cli {
     #[command(flatten)]
@@ -133,7 +136,7 @@ enum Command {
     Versions(past::versions::Versions),
     /// Compare two points in time
     Diff(past::diff::Diff),
-    /// Undo changes of a collection at the source
+    /// Return a collection at the source to an earlier state
     Rewind(past::rewind::Rewind),
     /// Restore data to any point in time
     Restore(Box<restore::Restore>),

@@ -58,7 +58,7 @@ pub enum Access {
 /// The roles of people and programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Role {
-    /// Sees all states, never the data
+    /// Sees all states, but no document
     Viewer,
     /// Also changes what is backed up, and how
     Operator,

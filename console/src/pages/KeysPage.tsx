@@ -13,7 +13,7 @@ import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, Time } from "../ui/text";
 
 const ROLES: Record<KeyRole, string> = {
-  viewer: "Viewer: sees states, never the data",
+  viewer: "Viewer: sees states, but no document",
   operator: "Operator: changes backups, never sees the data",
   restorer: "Restorer: browses, restores and rewinds",
   admin: "Admin: everything, also keys and nodes",

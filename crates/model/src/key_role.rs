@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub enum KeyRole {
     /// Sends the data of its deployments to the service, and does nothing else.
     Agent,
-    /// Reads the state of everything, but never the data.
+    /// Reads the state of everything, but no document. A report of damage may quote an `_id`.
     Viewer,
     /// Also changes deployments, snapshots and schedules.
     Operator,

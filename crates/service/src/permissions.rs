@@ -5,7 +5,7 @@ use headwater_model::KeyRole;
 /// A right that an endpoint can require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// Read the state of the service, but never the data.
+    /// Read the state of the service, but no document.
     View,
     /// Change what is backed up, and how.
     Operate,
