@@ -317,6 +317,7 @@ const MUTANTS_OF_CLUSTERS: [(Mutant, u64); 6] = [
 const MUTANTS_OF_LATE_WRITES: [(Mutant, u64); 1] = [(Mutant::StoreOverwrites, 16)];
 
 #[test]
+#[ignore = "takes three minutes on every core"]
 fn every_mutant_is_found() {
     let finds = |bug: Mutant, seed: u64| {
         let options = Options {

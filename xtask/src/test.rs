@@ -15,7 +15,7 @@ pub enum Tier {
     /// Tests of the crates, the simulation, and the main paths on genuine servers.
     #[value(alias = "1")]
     First,
-    /// The other end-to-end tests, the mutants of the simulation, and the console; needs Chromium and Node.
+    /// The other end-to-end tests, and the console; needs Chromium and Node.
     #[value(alias = "2")]
     Second,
     /// The tests that are marked as ignored, and the large sizes of tests that scale; needs root, Node, zsh and fish.
