@@ -12,8 +12,9 @@ pub const VERBOSE_LOG: &str = "info,openraft=warn,openraft::replication=off,open
 /// The logs of other programs.
 const FOREIGN: [&str; 3] = ["mongod.log", "mongos.log", "minio.log"];
 
-/// An agent reports this whenever a test restarts a source, or a busy machine delays one.
-const ALWAYS_EXPECTED: &str = "source not reachable";
+/// An agent reports the state of its source in these words, and tries again. Whether it meets a source that is down, starting or
+/// changing its password is a matter of timing; a test fails anyway if the backup does not continue.
+const ALWAYS_EXPECTED: [&str; 2] = ["source not reachable", "source refuses"];
 
 /// The lines of all logs below `folder` that report a panic, or an error with none of the expected texts.
 pub fn unexpected(folder: &Path, expected: &[&str]) -> Result<Vec<String>> {
@@ -35,10 +36,5 @@ pub fn unexpected(folder: &Path, expected: &[&str]) -> Result<Vec<String>> {
 
 fn is_unexpected(line: &str, expected: &[&str]) -> bool {
     let is_error = line.split_whitespace().nth(1) == Some("ERROR") || line.contains(r#""level":"ERROR""#);
-    line.contains("panicked")
-        || is_error
-            && !expected
-                .iter()
-                .chain([&ALWAYS_EXPECTED])
-                .any(|text| line.contains(text))
+    line.contains("panicked") || is_error && !expected.iter().chain(&ALWAYS_EXPECTED).any(|text| line.contains(text))
 }

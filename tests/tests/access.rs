@@ -359,7 +359,6 @@ async fn uri_with_user(server: &ReplicaSet, password: &str, role: &str) -> Resul
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_are_in_no_log_no_error_and_no_list_of_processes() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("does not accept the login");
     let target_spec = ReplicaSetSpec::single().not_replayable();
     let (source, target) = (source(&env).await?, env.replica_set(target_spec).await?);
     let mut secrets = Secrets(Vec::new());

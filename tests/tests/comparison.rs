@@ -12,7 +12,6 @@ use serde_json::Value;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage: source/");
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let uri = source.uri();
     let mut headwater = diverged(&env, &mut source, &uri).await?;

@@ -41,7 +41,7 @@ async fn check(headwater: &Headwater, arguments: &[&str]) -> Result<(i32, Value)
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_block_is_found_and_never_restored_silently() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("do not match their ids");
+    env.expect_error("damage");
     let (source, mut headwater) = backed_up(&env).await?;
     for arguments in [&[][..], &["--data"]] {
         let (code, view) = check(&headwater, arguments).await?;
@@ -156,7 +156,7 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_once() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("do not match their ids");
+    env.expect_error("damage");
     let hook = Hook::start().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");

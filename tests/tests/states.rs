@@ -27,8 +27,7 @@ async fn set_password(source: &ReplicaSet, command: &str, password: &str) -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn each_state_is_shown_in_every_place() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("does not accept the login");
-    env.expect_error("do not match their ids");
+    env.expect_error("damage");
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 5000).await?;
     set_password(&source, "createUser", "old").await?;

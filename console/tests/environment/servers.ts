@@ -155,8 +155,8 @@ export class Servers {
     await Promise.all(this.clients.map((client) => client.close()));
     await Promise.all(this.kill().map((child) => once(child, "exit")));
     const lines = this.headwaterLogs.flatMap((path) => readFileSync(path, "utf8").split("\n"));
-    // As in the tests of the daemon, an agent may report that a source does not answer.
-    const errors = lines.filter((line) => /panicked|^\S+ +ERROR (?!.*source not reachable)/.test(line));
+    // As in the tests of the daemon, an agent may report the state of a source.
+    const errors = lines.filter((line) => /panicked|^\S+ +ERROR (?!.*source (not reachable|refuses))/.test(line));
     if (process.env.HEADWATER_KEEP) console.log(`Data and logs are in ${this.folder}`);
     else rmSync(this.folder, { recursive: true });
     if (errors.length > 0) throw new Error(`unexpected in the logs:\n${errors.join("\n")}`);

@@ -24,7 +24,6 @@ pub async fn deployments(live: &Live) -> Result<()> {
     live.ends(4, &["deployment", "show", "nowhere"]).await?;
 
     // The source of this deployment comes from a variable, and is unreachable.
-    live.env.expect_error("Connection refused deployment=gone");
     let variable = [("HEADWATER_SOURCE_URI", gone.as_str())];
     live.ends_with(0, &["deployment", "add", "gone", "--no-encrypt"], &variable)
         .await?;

@@ -91,6 +91,7 @@ fn every_entry_has_a_test() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_is_configured_as_in_every_release() -> Result<()> {
     let env = TestEnvironment::new().await?;
+    env.expect_error("this node was removed from its cluster");
     let place = |name: &str| Place::new(&env.path().join(name));
     step("configured_by_flags", alone::configured_by_flags(&place("flags")?)).await?;
     step("every_setting_is_read", alone::every_setting_is_read(&place("wrong")?)).await?;

@@ -58,7 +58,6 @@ async fn with_access_control(env: &TestEnvironment, source: &mut ReplicaSet) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_of_a_running_installation_are_found() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("may not read the oplog");
     let mut headwater = with_master_keys(&env)?;
     let mut source = back_up(&env, &mut headwater).await?;
     let found = doctor(&headwater, &[]).await?;

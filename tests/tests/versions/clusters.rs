@@ -214,7 +214,6 @@ async fn a_cluster_of_8_3_comes_back_with_its_config_shard() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_of_8_0_that_refuses_direct_reads_is_reported_with_the_missing_role() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("directShardOperations");
     let mut cluster = Cluster::apart(&env, 2, single("8.0")).await?;
     let roles = ["backup", "clusterMonitor"];
     require_login(&env, cluster.config_mut(), &roles).await?;
