@@ -15,7 +15,7 @@ use super::*;
 const SHELL: &str = "
 const shop = db.getSiblingDB('shop'), orders = shop.orders;
 printjson([
-    db.getMongo().getDBNames().includes('shop'), shop.getCollectionNames(), orders.getIndexes(), db.release(),
+    db.getMongo().getDBNames().includes('shop'), shop.getCollectionNames(), orders.getIndexes(), db.version(),
     orders.find().toArray().length, orders.find({customer: 7}).sort({_id: -1}).limit(2).toArray(),
     orders.countDocuments({customer: 7}), orders.estimatedDocumentCount(), orders.distinct('to.city'),
     orders.aggregate([{$group: {_id: '$customer', n: {$sum: '$_id'}}}, {$sort: {n: -1}}, {$limit: 3}]).toArray(),
