@@ -51,7 +51,8 @@ pub async fn run(env: &TestEnvironment, binaries: &Builds) -> Result<()> {
     let mut log = LogWatch::from_now(&trio.commands().log(&format!("daemon-{SILENT}")))?;
     trio.wipe(SILENT)?;
     trio.launch_daemon(SILENT)?;
-    log.until_logged("upgrade it").await?;
+    // The cluster tells 0.1.0 which release it needs; later releases read that from the store.
+    log.until_logged("or newer").await?;
     let two = |view: &Value| (view["nodes"].as_array()?.len() == 2).then_some(());
     trio.until("two nodes", &["cluster", "status"], two).await?;
     trio.wipe(SILENT)?;
