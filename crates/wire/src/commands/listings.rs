@@ -74,24 +74,27 @@ pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf
             collections += 1;
             objects += entry.count;
             bytes += entry.size;
-            indexes += entry.indexes.len() as i32;
+            indexes += entry.indexes.len() as i64;
         } else {
             views += 1;
         }
     }
     let size = bytes as f64 / command.scale()? as f64;
+    // From 7.0 on, servers send these numbers with 64 bits.
+    let is_wide = status::version(command.server)[0] >= 7;
+    let number = |value: i64| if is_wide { value.into() } else { narrowest(value) };
     Ok(rawdoc! {
         "db": command.database,
-        "collections": collections,
-        "views": views,
-        "objects": narrowest(objects),
+        "collections": number(collections),
+        "views": number(views),
+        "objects": number(objects),
         "avgObjSize": bytes as f64 / objects.max(1) as f64,
         "dataSize": size,
         "storageSize": size,
-        "indexes": indexes,
+        "indexes": number(indexes),
         "indexSize": 0.0,
         "totalSize": size,
-        "scaleFactor": narrowest(command.scale()?),
+        "scaleFactor": number(command.scale()?),
     })
 }
 
