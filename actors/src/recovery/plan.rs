@@ -403,8 +403,18 @@ fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, los
         return new_incarnation(record, newest);
     }
     if record.recovery_image.is_none() && record.phase < Phase::Complete {
-        // Its initial sync goes on from the stored slices, as after a crash.
-        return record.clone();
+        let evidence = record_by_evidence(there);
+        if newest < record.incarnation || evidence.recovery_image.is_none() {
+            // Its initial sync goes on from the stored slices, as after a crash.
+            return record.clone();
+        }
+        // The initial sync ended after the catalog was written, and its slices may be gone.
+        let complete = ReplicaSet {
+            epoch: record.epoch,
+            node: record.node,
+            ..evidence
+        };
+        return settled(set, &complete, there, losses);
     }
     let Some(contents) = there.incarnations.get(&record.incarnation) else {
         losses.push(format!("nothing of {set} is in the store: it needs a new initial sync"));

@@ -335,6 +335,24 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
             snapshots: &[],
             losses: &[],
         },
+        Case {
+            what: "the initial sync ended after the catalog was written",
+            done: |found| {
+                let mut under_way = catalog();
+                under_way.pieces.truncate(1);
+                under_way.pieces.push(CatalogEntry::ReplicaSet {
+                    set: set(),
+                    record: record(1, Phase::Building, None),
+                });
+                found.catalogs[0].1 = Ok(under_way);
+                *own(found) = found_incarnation(1, &[100], Some((60, 120)));
+            },
+            incarnation: 1,
+            phase: Phase::Complete,
+            head: Some(100),
+            snapshots: &[],
+            losses: &[],
+        },
     ];
     for case in cases {
         let mut found = whole();
