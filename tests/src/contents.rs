@@ -222,6 +222,20 @@ impl Contents {
         });
     }
 
+    /// From 6.3 on, a later entry gives a new time series its automatic index. A restore creates both at once, so this method
+    /// removes that index from a series that is still empty and has none in `wanted`.
+    pub fn forget_indexes_of_series_being_created_in(&mut self, wanted: &Contents) {
+        for (name, buckets) in &wanted.collections {
+            if name.contains(".system.buckets.") && buckets.documents.is_empty() && buckets.indexes.is_empty() {
+                for name in [name.clone(), name.replacen(".system.buckets.", ".", 1)] {
+                    if let Some(found) = self.collections.get_mut(&name).filter(|found| found.indexes.len() == 1) {
+                        found.indexes.clear();
+                    }
+                }
+            }
+        }
+    }
+
     /// The number of documents.
     pub fn documents(&self) -> usize {
         self.collections

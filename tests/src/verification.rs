@@ -154,6 +154,7 @@ pub async fn equals_past(env: &TestEnvironment, source: &ReplicaSet, instant: Ts
     let wanted = contents::read(model.client(), Scope::Users).await?;
     let mut found = contents::read(found, Scope::Users).await?;
     found.forget_series_without_a_view_in(&wanted);
+    found.forget_indexes_of_series_being_created_in(&wanted);
     require_equal(&wanted, &found, &instant.to_string())
 }
 
