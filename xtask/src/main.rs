@@ -218,7 +218,7 @@ enum Chore {
         #[arg(default_value_t = 60.0)]
         minutes: f64,
         /// Versions of MongoDB.
-        #[arg(long, value_delimiter = ',', default_value = "8.0")]
+        #[arg(long, value_delimiter = ',', default_value = mongod::DEFAULT_RELEASE)]
         versions: Vec<String>,
         /// Uses the build that tests use: slower, but already compiled.
         #[arg(long)]
@@ -239,7 +239,7 @@ enum MongodChore {
     /// Starts a replica set for experiments, prints its connection string, and stops it at Ctrl-C.
     Start {
         /// Version of MongoDB.
-        #[arg(default_value = "8.0")]
+        #[arg(default_value = mongod::DEFAULT_RELEASE)]
         version: String,
         /// Number of members.
         #[arg(long, default_value_t = 1)]

@@ -15,12 +15,15 @@ pub const RELEASES: [(&str, &[&str]); 5] = [
     ("5.0", &["mongodb-5.0", "runtime"]),
 ];
 
-/// The release for everything that names none: `HEADWATER_MONGODB`, else 8.0.
+/// The release that users are most likely to run.
+pub const DEFAULT_RELEASE: &str = "8.0";
+
+/// The release for everything that names none: `HEADWATER_MONGODB`, else [`DEFAULT_RELEASE`].
 pub fn default_release() -> String {
     let named = std::env::var("HEADWATER_MONGODB").ok();
     named
         .filter(|release| !release.is_empty())
-        .unwrap_or_else(|| "8.0".to_owned())
+        .unwrap_or_else(|| DEFAULT_RELEASE.to_owned())
 }
 
 /// The version of the build of a release, as `buildInfo.version` reports it.
