@@ -136,29 +136,30 @@ impl BucketObjects {
     }
 }
 
-/// Repeats interrupted reads: the client repeats failed requests, but not responses that end early.
-async fn again<'a, T>(read: impl Fn() -> BoxFuture<'a, Result<T, StoreError>>) -> Result<T, StoreError> {
+/// Repeats a request after each of the [`PAUSES`], as long as it fails with an error that `may_pass`.
+async fn repeated<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
+    request: impl Fn() -> F,
+    may_pass: impl Fn(&E) -> bool,
+) -> Result<T, E> {
     for pause in PAUSES {
-        match read().await {
-            Err(StoreError::Unavailable { key, detail }) => tracing::debug!(key, detail, "reading again"),
+        match request().await {
+            Err(error) if may_pass(&error) => tracing::debug!(%error, "repeating a request"),
             other => return other,
         }
         tokio::time::sleep(pause).await;
     }
-    read().await
+    request().await
+}
+
+/// Repeats interrupted reads: the client repeats failed requests, but not responses that end early.
+async fn again<'a, T>(read: impl Fn() -> BoxFuture<'a, Result<T, StoreError>>) -> Result<T, StoreError> {
+    repeated(read, |error| matches!(error, StoreError::Unavailable { .. })).await
 }
 
 /// Repeats a write whose connection was reset, which the client does only for requests that it takes for idempotent. MinIO
 /// closes a connection without notice after a failed condition, so the next request on it meets that.
 async fn uninterrupted<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<T, Error> {
-    for pause in PAUSES {
-        match write().await {
-            Err(error) if is_interrupted(&error) => tracing::debug!(%error, "writing again"),
-            other => return other,
-        }
-        tokio::time::sleep(pause).await;
-    }
-    write().await
+    repeated(write, |error| is_interrupted(error)).await
 }
 
 fn is_interrupted(error: &(dyn std::error::Error + 'static)) -> bool {
