@@ -78,7 +78,7 @@ impl Cluster {
         self.router().await?.run("admin", command).await.map(drop)
     }
 
-    /// Shuts every mongod down cleanly, and restarts it.
+    /// Shuts every mongod down cleanly, restarts it, and waits until it takes writes.
     pub async fn restart(&mut self) -> Result<()> {
         for set in [&mut self.config].into_iter().chain(&mut self.shards) {
             set.restart_member(0).await?;

@@ -201,10 +201,11 @@ impl ReplicaSet {
         self.primary().await
     }
 
-    /// Shuts a member down cleanly, and restarts it.
+    /// Shuts a member down cleanly, restarts it, and waits for a primary.
     pub async fn restart_member(&mut self, number: usize) -> Result<()> {
         self.members[number].stop().await?;
-        self.members[number].start_again().await
+        self.members[number].start_again().await?;
+        self.primary().await.map(drop)
     }
 
     /// Writes a no-op entry to the oplog with majority write concern, and returns its position. Everything that a finished

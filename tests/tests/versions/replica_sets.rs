@@ -41,7 +41,6 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
     for (first, release) in [(100, "8.0"), (200, "8.3")] {
         source.member_mut(0).spec_mut().release = release.to_owned();
         source.restart_member(0).await?;
-        source.primary().await?;
         set_compatibility(&source, release).await?;
         until_status_has(
             &headwater,

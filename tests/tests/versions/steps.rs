@@ -43,7 +43,6 @@ pub async fn require_login(env: &TestEnvironment, set: &mut ReplicaSet, roles: &
         .arguments
         .push(format!("--keyFile={}", key.display()));
     set.restart_member(0).await?;
-    set.primary().await?;
     Ok(as_user(&set.uri(), "headwater"))
 }
 
