@@ -659,7 +659,7 @@ impl Command {
         match self {
             // Every node can read it by the time it is planned.
             Command::RaiseLevel { .. } => Level::FIRST,
-            _ => Level(2),
+            _ => Level::SECOND,
         }
     }
 }

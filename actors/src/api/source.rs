@@ -34,13 +34,13 @@ impl Backup {
         let control = &self.node.ctx.control;
         // After an upgrade it takes the daemons a moment to agree that all of them know the command.
         let mut states = control.watch();
-        let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.level >= Level(2))).await;
+        let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.level >= Level::SECOND)).await;
         let state = control.state();
         let known = state
             .deployments
             .get(name)
             .ok_or_else(|| not_found("deployment", name))?;
-        if state.level < Level(2) {
+        if state.level < Level::SECOND {
             return Err(Refusal::new(RefusalKind::Conflict, ControlError::TooNew.to_string()));
         }
         let (order, sets) = self.trial(name, known, &uri).await?;

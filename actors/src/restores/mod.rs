@@ -57,7 +57,7 @@ const PLANS: usize = 5;
 
 /// Adapts a request while the cluster may have nodes of the first release, since any node may take a restore over.
 fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
-    if set.ctx.control.state().level >= Level(2) {
+    if set.ctx.control.state().level >= Level::SECOND {
         return Ok(request);
     }
     let newer = [

@@ -125,7 +125,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
     // Nodes of 0.1.0 delete the cursor, and all nodes must have the same state.
-    let can_resume = progress.state == RestoreState::Failed && state.level >= Level(2);
+    let can_resume = progress.state == RestoreState::Failed && state.level >= Level::SECOND;
     if let Some(restore) = state.restores.get_mut(&id) {
         restore.state = progress.state;
         restore.step = shorten(&progress.step, limits::NAME_MAX_BYTES);

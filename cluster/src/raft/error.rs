@@ -31,7 +31,7 @@ pub enum ControlError {
     /// level above 2 yet.
     #[error(
         "this needs Headwater {} or newer on every node of the cluster; `headwater cluster status` shows which one is behind",
-        Level(2).first_release().unwrap_or(Version::OWN)
+        Level::SECOND.first_release().unwrap_or(Version::OWN)
     )]
     TooNew,
     /// There is no leader. As far as is known, nothing was done.

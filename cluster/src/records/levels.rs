@@ -23,8 +23,12 @@ pub struct Level(pub u32);
 impl Level {
     /// The level of daemons that do not report one.
     pub const FIRST: Level = Level(1);
+    /// The level of format 2 of the control state.
+    pub const SECOND: Level = Level(2);
+    /// The level of release 0.3.0.
+    pub const THIRD: Level = Level(3);
     /// The level of this program. A feature names its own level instead, since this one rises with every release.
-    pub const OWN: Level = Level(3);
+    pub const OWN: Level = Level::THIRD;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST

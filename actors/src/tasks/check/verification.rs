@@ -59,7 +59,7 @@ impl Run {
             at,
             ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
             // A daemon of an older release could not read them.
-            bases: match self.set.ctx.control.state().level >= Level(2) {
+            bases: match self.set.ctx.control.state().level >= Level::SECOND {
                 true => vec![base(&ways.near), base(&ways.far)],
                 false => Vec::new(),
             },

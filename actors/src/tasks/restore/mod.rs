@@ -278,7 +278,7 @@ fn settings(set: &ReplicaSetContext, kept: &StoredRequest, version: &str) -> Set
     settings.drop = kept.request.drop;
     settings.allow_older_target = kept.request.allow_older_target;
     // A node of the first release may take the restore over, and has no field for what was left out.
-    settings.leaves_out = set.ctx.control.state().level >= Level(2);
+    settings.leaves_out = set.ctx.control.state().level >= Level::SECOND;
     settings
 }
 

@@ -68,7 +68,7 @@ impl ProgressReporter {
         progress.state = state;
         progress.error = error;
         progress.ended_ms = end_time(&self.set.ctx.control.state(), self.set.ctx.host.clock.now_ms());
-        (progress.left_out, progress.remarks) = match self.set.ctx.control.state().level < Level(2) {
+        (progress.left_out, progress.remarks) = match self.set.ctx.control.state().level < Level::SECOND {
             // Nodes of the first release have no field for what was left out, so it is added to the remarks.
             true => kept_remarks(&[], &[&loaded.left_out[..], &loaded.remarks].concat()),
             false => kept_remarks(&loaded.left_out, &loaded.remarks),

@@ -20,7 +20,7 @@ pub fn plan(state: &State, inputs: &AlertInputs, troubles: &[Trouble], now_ms: i
         let text = shorten(&trouble.text, limits::PROBLEM_MAX_BYTES);
         match state.alerts.get(*id) {
             Some(open) if open.ended_ms.is_none() => {
-                if open.text != text && state.level >= Level(2) {
+                if open.text != text && state.level >= Level::SECOND {
                     commands.push(Command::RewordAlert {
                         id: trouble.id.clone(),
                         text,
@@ -148,7 +148,7 @@ mod tests {
             0,
             "daemons of 0.1.0 do not know the command"
         );
-        state.level = Level(2);
+        state.level = Level::SECOND;
         assert_eq!(round(&mut state, &second, NOW_MS), 1);
         assert_eq!(round(&mut state, &second, NOW_MS), 0);
         assert_eq!(text(&state), "shop/rs0: no route to host");
