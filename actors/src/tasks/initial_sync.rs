@@ -160,7 +160,6 @@ impl SyncWork {
         }
         self.require_dropped().await?;
         self.ask_for_documents().await?;
-        self.asked = Some(Asked::NOTHING_YET);
         self.advance(record, Phase::FetchingMissing).await?;
         Ok(NextStep::Again)
     }
@@ -211,6 +210,7 @@ impl SyncWork {
             self.doubtful_rounds += 1;
             self.request(&doubtful, at);
         }
+        self.asked = Some(Asked::NOTHING_YET);
         Ok(!missing.is_empty() || !doubtful.is_empty())
     }
 
@@ -299,7 +299,6 @@ impl SyncWork {
         }
         if self.ask_for_documents().await? {
             // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
-            self.asked = Some(Asked::NOTHING_YET);
             self.advance(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
         }

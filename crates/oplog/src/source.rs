@@ -87,6 +87,15 @@ impl Source {
     /// they are not, whatever the release, and the head has to trim by itself
     /// ([`crate::collection::Capped::overflow`]).
     pub fn logs_capped_overflow(&self) -> bool {
+        self.has_features_of_5_0()
+    }
+
+    /// Whether updates are logged as deltas.
+    pub fn has_deltas(&self) -> bool {
+        self.has_features_of_5_0()
+    }
+
+    fn has_features_of_5_0(&self) -> bool {
         match self.compatibility {
             Some(compatibility) => compatibility.major >= 5,
             None => self.reported.logs_capped_overflow(),

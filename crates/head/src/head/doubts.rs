@@ -36,8 +36,7 @@ impl Doubts {
         let Some(scanned_until) = self.scanned_until else {
             return;
         };
-        // Deltas came with the same feature compatibility version.
-        if can_be_repeated(change, source.logs_capped_overflow()) {
+        if can_be_repeated(change, source.has_deltas()) {
             return;
         }
         let document = (uuid, key.clone());
