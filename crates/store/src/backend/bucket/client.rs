@@ -1,5 +1,6 @@
 //! The HTTP client for buckets: its proxy, trusted certificates and time limits.
 
+use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
@@ -158,11 +159,30 @@ impl HttpService for Patient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let bytes = request.body().content_length();
         if bytes == 0 {
-            return self.reading.execute(request).await;
+            return self.reading.execute(request).await.map_err(lasting);
         }
         let answered = tokio::time::timeout(deadline(bytes), self.writing.execute(request)).await;
-        answered.unwrap_or_else(|late| Err(HttpError::new(HttpErrorKind::Timeout, late)))
+        let answer = answered.unwrap_or_else(|late| Err(HttpError::new(HttpErrorKind::Timeout, late)));
+        answer.map_err(lasting)
     }
+}
+
+/// Gives the error of a certificate a kind that is not retried, since it would be the same each time.
+fn lasting(error: HttpError) -> HttpError {
+    match is_of_certificate(&error) {
+        true => HttpError::new(HttpErrorKind::Decode, error),
+        false => error,
+    }
+}
+
+/// Whether the service's certificate was rejected.
+pub fn is_of_certificate(error: &(dyn Error + 'static)) -> bool {
+    innermost(error).to_string().contains("invalid peer certificate")
+}
+
+/// The first cause of an error. The outer errors only say that a request failed.
+pub fn innermost<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    error.source().map_or(error, innermost)
 }
 
 #[cfg(test)]

@@ -133,11 +133,18 @@ fn retries() -> RetryConfig {
     }
 }
 
-/// An endpoint with the bucket in its host name, where the crate expects it.
-fn with_bucket(endpoint: &str, bucket: &str) -> String {
-    match endpoint.split_once("://") {
+/// An endpoint with the bucket in its host name, where the crate expects it. The crate panics on an invalid address.
+fn with_bucket(endpoint: &str, bucket: &str) -> Result<String, String> {
+    let named = match endpoint.split_once("://") {
         Some((scheme, host)) if !host.starts_with(&format!("{bucket}.")) => format!("{scheme}://{bucket}.{host}"),
         _ => endpoint.to_owned(),
+    };
+    match reqwest::Url::parse(&named) {
+        Ok(_) => Ok(named),
+        Err(_) => Err(format!(
+            "pathStyle=false puts the bucket into the host name, and {named} is no address: remove pathStyle=false, or give \
+             the endpoint by its name"
+        )),
     }
 }
 
@@ -154,7 +161,7 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<impl Ob
     }
     if let Some(endpoint) = &place.endpoint {
         let endpoint = match place.path_style {
-            Some(false) => with_bucket(endpoint, &place.bucket),
+            Some(false) => with_bucket(endpoint, &place.bucket).map_err(failed)?,
             _ => endpoint.clone(),
         };
         // An S3 endpoint in the environment would take precedence over this one.
@@ -254,7 +261,10 @@ mod tests {
     #[test]
     fn a_bucket_is_named_once_in_the_host() {
         let named = "https://backups.s3.example.com";
-        assert_eq!(with_bucket("https://s3.example.com", "backups"), named);
-        assert_eq!(with_bucket(named, "backups"), named);
+        assert_eq!(with_bucket("https://s3.example.com", "backups").unwrap(), named);
+        assert_eq!(with_bucket(named, "backups").unwrap(), named);
+        for address in ["http://127.0.0.1:9000", "http://[::1]:9000"] {
+            assert!(with_bucket(address, "backups").unwrap_err().contains("pathStyle"));
+        }
     }
 }

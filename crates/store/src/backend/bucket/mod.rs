@@ -7,9 +7,8 @@
 //! store is opened.
 //!
 //! The client repeats requests that were throttled or refused for a moment, and this module those that were interrupted.
-//! If the first attempt
-//! of a `put_new` took effect, the repeated one returns `Exists`, as it does when the caller repeats it; existing bytes
-//! are never replaced.
+//! If the first attempt of a `put_new` took effect, the repeated one returns `Exists`, as it does when the caller repeats
+//! it; existing bytes are never replaced.
 
 mod client;
 mod connect;
@@ -27,7 +26,7 @@ use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
-use client::BODY_MAX_BYTES;
+use client::{BODY_MAX_BYTES, innermost, is_of_certificate};
 pub use connect::{amazon, azure, google};
 
 use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
@@ -192,7 +191,15 @@ fn failure(key: &str, error: &Error) -> StoreError {
         _ if has(["QuotaExceeded", "StorageFull", "InsufficientStorage", "EntityTooLarge"]) => {
             StoreError::Full(key.to_owned())
         }
-        _ => StoreError::unavailable(key, shortened(&message)),
+        _ if is_of_certificate(error) => {
+            let cure =
+                "add caFile=PATH with its authority's certificate to the store's URI, and use the host name in it";
+            StoreError::unavailable(key, format!("{}: {cure}", innermost(error)))
+        }
+        _ => match innermost(error).to_string() {
+            cause if message.contains(&cause) => StoreError::unavailable(key, shortened(&message)),
+            cause => StoreError::unavailable(key, format!("{}: {}", shortened(&message), shortened(&cause))),
+        },
     }
 }
 
