@@ -17,7 +17,7 @@ use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::{KeyRole, StoreUri};
 use headwater_protocol::internal::{ClusterKey, STRANGERS};
 use headwater_service::PeerEndpoint;
-use headwater_store::backend::open::{self, StoreUris};
+use headwater_store::backend::open::{self, Access, Opened, StoreUris};
 use headwater_store::objects::StoreError;
 use headwater_store::ownership;
 use tokio::sync::watch;
@@ -31,6 +31,8 @@ use crate::{ca_certificates, master_keys, notify};
 const SUBMIT_PATIENCE: Duration = Duration::from_secs(6);
 /// Pause before a key that was not admitted is sent again. Mostly the cluster has no leader yet.
 const ADMIT_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before a store that did not answer is opened again. The client of a bucket has retried for 30 s by then.
+const STORE_PAUSE: Duration = Duration::from_secs(5);
 
 /// What a node needs to start.
 pub struct NodeSettings {
@@ -102,9 +104,7 @@ pub async fn start_node(
     });
     stores.chain([&settings.dir]).for_each(|folder| warn_of_open(folder));
     let host = Host::real()?;
-    let opened = open::open(&places(&settings), &host)
-        .await
-        .context("cannot open the store")?;
+    let opened = open_stores(&settings, &host).await.context("cannot open the store")?;
     let key = ClusterKey::new(cluster_key);
     let tls = tls(&settings)?;
     let calls = tls.as_ref().map(|(_, ca)| ca.as_deref());
@@ -125,6 +125,14 @@ pub async fn start_node(
             .await
             .context("cannot use the store")?
             .is_none();
+    if let Some(store) = opened.without_conditions.first() {
+        let joins = !begins && !seeds.is_empty() && Identity::load(&kv)?.is_none();
+        anyhow::ensure!(
+            !joins,
+            "{store} does not honour conditional writes, so two daemons could replace each other's oplog there: run a single \
+             daemon, or move the backups to another service with `headwater store move`"
+        );
+    }
     transport
         .addresses()
         .know((STRANGERS..).zip(settings.join.iter().cloned()));
@@ -179,6 +187,7 @@ pub async fn start_node(
                 settings: settings.clone(),
                 host: host.clone(),
                 stores: opened.stores,
+                without_conditions: opened.without_conditions,
             })),
             channels: notify::channels(&settings.channels, calls.flatten(), &host_name(), &host)?,
             seeds,
@@ -211,6 +220,19 @@ pub async fn start_node(
         tls,
         control,
     })
+}
+
+/// Opens the stores. A node that has run before waits for a store that does not answer; at a first start the cause is more
+/// likely a mistake in the settings, which the user wants to see at once.
+async fn open_stores(settings: &Settings, host: &Host) -> Result<Opened, StoreError> {
+    let has_run = control_folder(&settings.dir).exists();
+    loop {
+        match open::open(&places(settings), Access::Write, host).await {
+            Err(error @ StoreError::Unavailable { .. }) if has_run => tracing::warn!("waiting for the store: {error}"),
+            opened => return opened,
+        }
+        tokio::time::sleep(STORE_PAUSE).await;
+    }
 }
 
 /// Measures the node's own folder, and the stores that are directories.

@@ -8,7 +8,7 @@ use headwater_actors::recovery::{
 };
 use headwater_config::Settings;
 use headwater_host::Host;
-use headwater_store::backend::open::{self, Opened};
+use headwater_store::backend::open::{self, Access, Opened};
 use headwater_store::objects::StoreError;
 
 use crate::exit::Exit;
@@ -25,9 +25,11 @@ pub struct Recovery {
 
 impl Recovery {
     /// Opens the stores that the settings name, and reads what they hold.
-    pub async fn open(settings: &Settings) -> Outcome<Recovery> {
+    pub async fn open(settings: &Settings, access: Access) -> Outcome<Recovery> {
         let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
-        let opened = open::open(&places(settings), &host).await.map_err(store_fault)?;
+        let opened = open::open(&places(settings), access, &host)
+            .await
+            .map_err(store_fault)?;
         opened.require_in_use(&places(settings)).await.map_err(store_fault)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
         let found = scan_store(&host, &opened.objects, &keyring)

@@ -59,7 +59,9 @@ struct MoveEndpoint {
 
 impl MoveEndpoint {
     async fn open(places: StoreUris, host: &Host) -> Outcome<MoveEndpoint> {
-        let opened = open::open(&places, host).await.map_err(store_fault)?;
+        let opened = open::open(&places, open::Access::Write, host)
+            .await
+            .map_err(store_fault)?;
         Ok(MoveEndpoint { places, opened })
     }
 

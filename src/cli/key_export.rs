@@ -6,6 +6,7 @@ use clap::Args;
 use headwater_config::{Settings, keys as settings_keys};
 use headwater_host::real::read_pem;
 use headwater_model::StoreUri;
+use headwater_store::backend::open::Access;
 use headwater_store::ownership;
 use serde::Serialize;
 
@@ -98,7 +99,9 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
     {
         return Err(empty());
     }
-    let recovery = Recovery::open(settings).await.map_err(|failure| failure.help(help))?;
+    let recovery = Recovery::open(settings, Access::Read)
+        .await
+        .map_err(|failure| failure.help(help))?;
     let plan = recovery.plan().map_err(|_| empty())?;
     Ok(plan
         .report

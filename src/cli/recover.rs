@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use headwater_actors::recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_config::keys as settings_keys;
+use headwater_store::backend::open::Access;
 use serde::Serialize;
 
 use crate::cli::global::Global;
@@ -92,7 +93,7 @@ impl Recover {
         if !self.dry_run {
             recover::require_fresh(&settings.dir)?;
         }
-        let recovery = Recovery::open(&settings).await?;
+        let recovery = Recovery::open(&settings, if self.dry_run { Access::Read } else { Access::Write }).await?;
         let plan = recovery.plan().map_err(|nothing| {
             let failure = Failure::new(Exit::NotFound, nothing.to_string());
             failure.help("give the same --store, and the same settings file, as the lost daemons had")

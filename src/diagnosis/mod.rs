@@ -26,6 +26,8 @@ pub struct ThisMachine {
     pub host: Host,
     /// The stores that the daemon has open.
     pub stores: Vec<(StoreUri, Arc<dyn Objects>)>,
+    /// Those of them that do not honour conditional writes.
+    pub without_conditions: Vec<StoreUri>,
 }
 
 impl fmt::Debug for ThisMachine {
@@ -43,6 +45,11 @@ impl Machine for ThisMachine {
         }
         let master_keys = keys::of_master_keys(subject, &self.settings, data_keys, &self.host);
         let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
+        found.extend(
+            self.without_conditions
+                .iter()
+                .map(|uri| storage::without_conditions(subject, uri)),
+        );
         found.extend(master_keys);
         found.push(of_channels(subject, &self.settings));
         let (subject, settings, now_ms) = (subject.to_owned(), self.settings.clone(), self.host.clock.now_ms());
@@ -95,6 +102,7 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
         settings,
         host,
         stores: Vec::new(),
+        without_conditions: Vec::new(),
     };
     found.extend(machine.diagnose(HERE, &[]).await);
     found

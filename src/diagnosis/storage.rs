@@ -9,7 +9,7 @@ use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_model::limits::{DOCTOR_STORE_S, SPACE_LOW_PERCENT};
 use headwater_protocol::diagnosis::Diagnosis;
-use headwater_store::backend::open::{self, StoreUris};
+use headwater_store::backend::open::{self, Access, StoreUris};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership;
 use tokio::time::{Instant, timeout};
@@ -32,11 +32,29 @@ pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diag
     if let StoreUri::File(folder) = uri {
         return of_folder(subject, folder, host);
     }
+    let mut has_conditions = true;
     let test = async {
-        let opened = open::open(&StoreUris::one(uri.clone()), host).await?;
-        round_trip(opened.objects.as_ref(), host).await
+        let opened = open::open(&StoreUris::one(uri.clone()), Access::Write, host).await?;
+        round_trip(opened.objects.as_ref(), host).await?;
+        has_conditions = opened.without_conditions.is_empty();
+        Ok(())
     };
-    judged(subject, uri, test).await
+    let found = judged(subject, uri, test).await;
+    if has_conditions {
+        found
+    } else {
+        without_conditions(subject, uri)
+    }
+}
+
+/// The warning for a store that is used only because of `conditions=warn`.
+pub fn without_conditions(subject: &str, uri: &StoreUri) -> Diagnosis {
+    Diagnosis::new(
+        "store",
+        subject,
+        format!("{uri}: it does not honour conditional writes"),
+    )
+    .warning("run a single daemon on it, since two could replace each other's oplog")
 }
 
 /// Tests whether this user can write to a folder, or create it.

@@ -65,6 +65,7 @@ impl World {
                 objects,
                 stores,
                 backing_sets: Vec::new(),
+                without_conditions: Vec::new(),
             },
         }
     }

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_host::real::SystemClock;
 use headwater_host::{Host, WallClock};
-use headwater_store::backend::open::{StoreUris, open};
+use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::conformance;
 use headwater_store::objects::{Objects, Put, StoreError};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
@@ -28,7 +28,7 @@ fn opener(blocks: &str, oplog: Option<&str>) -> Result<impl Fn() -> Opening + us
     };
     Ok(move || {
         let (places, host) = (places.clone(), host.clone());
-        async move { Ok(open(&places, &host).await?.objects) }.boxed()
+        async move { Ok(open(&places, Access::Write, &host).await?.objects) }.boxed()
     })
 }
 
@@ -300,7 +300,7 @@ async fn a_sweep_beside_a_commit_leaves_the_bytes_of_the_object_alone() -> Resul
             clock: Arc::new(Ahead),
             ..Host::real()?
         };
-        let opened = open(&places, &host).await?;
+        let opened = open(&places, Access::Write, &host).await?;
         // The daemon cleans up in the background. This is longer than the commit takes.
         tokio::time::sleep(Duration::from_secs(5)).await;
         drop(opened);

@@ -11,7 +11,7 @@ use bson::{RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use headwater_host::Host;
-use headwater_store::backend::open::{StoreUris, open};
+use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::Objects;
 use headwater_tests::{ReplicaSetSpec, S3, TestEnvironment};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
@@ -58,7 +58,7 @@ async fn main() -> Result<()> {
 
 async fn opened(uri: &str) -> Result<Arc<dyn Objects>> {
     let places = StoreUris::one(uri.parse().map_err(|fault: String| anyhow!(fault))?);
-    Ok(open(&places, &Host::real()?).await?.objects)
+    Ok(open(&places, Access::Write, &Host::real()?).await?.objects)
 }
 
 /// Plain access to what a store is based on.

@@ -6,5 +6,6 @@ pub mod memory;
 pub mod mongodb;
 pub mod open;
 pub mod probe;
+mod read_only;
 mod secret_file;
 pub mod split;

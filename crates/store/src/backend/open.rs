@@ -8,6 +8,7 @@ use headwater_model::StoreUri;
 use super::bucket;
 use super::directory::DirectoryObjects;
 use super::mongodb::{self, BackingSet};
+use super::read_only::ReadOnly;
 use super::split::{SplitObjects, StoreSelector, place};
 use crate::objects::{Objects, StoreError};
 use crate::ownership;
@@ -52,6 +53,15 @@ impl StoreUris {
     }
 }
 
+/// What a process does with a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// It needs the rights to read and to list. Opening the store creates, tests and removes nothing.
+    Read,
+    /// It needs the right to write, too.
+    Write,
+}
+
 /// The open stores, and one store that combines them.
 pub struct Opened {
     /// All objects, whichever store they are in.
@@ -60,6 +70,9 @@ pub struct Opened {
     pub stores: Vec<(StoreUri, Arc<dyn Objects>)>,
     /// The MongoDB replica sets among the stores: none of them may become a source.
     pub backing_sets: Vec<BackingSet>,
+    /// The stores that failed the test of conditional writes, and are used as `conditions=warn` allows. They are safe for
+    /// a single daemon only.
+    pub without_conditions: Vec<StoreUri>,
 }
 
 impl Opened {
@@ -88,14 +101,14 @@ impl Opened {
 }
 
 /// Opens all stores; fails if one of them does not keep its promises.
-pub async fn open(places: &StoreUris, host: &Host) -> Result<Opened, StoreError> {
-    let mut backing_sets = Vec::new();
-    let blocks = open_one(&places.blocks, host, &mut backing_sets).await?;
+pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<Opened, StoreError> {
+    let mut findings = Findings::default();
+    let blocks = open_one(&places.blocks, access, host, &mut findings).await?;
     let mut stores = vec![(places.blocks.clone(), blocks.clone())];
     let mut apart = [None, None];
     for (opened, uri) in apart.iter_mut().zip([&places.oplog, &places.sync]) {
         if let Some(uri) = uri.as_ref().filter(|uri| **uri != places.blocks) {
-            let objects = open_one(uri, host, &mut backing_sets).await?;
+            let objects = open_one(uri, access, host, &mut findings).await?;
             stores.push((uri.clone(), objects.clone()));
             *opened = Some(objects);
         }
@@ -107,24 +120,47 @@ pub async fn open(places: &StoreUris, host: &Host) -> Result<Opened, StoreError>
     Ok(Opened {
         objects,
         stores,
-        backing_sets,
+        backing_sets: findings.backing_sets,
+        without_conditions: findings.without_conditions,
     })
+}
+
+/// What the stores have shown of themselves while they were opened; see [`Opened`].
+#[derive(Default)]
+struct Findings {
+    backing_sets: Vec<BackingSet>,
+    without_conditions: Vec<StoreUri>,
 }
 
 async fn open_one(
     uri: &StoreUri,
+    access: Access,
     host: &Host,
-    backing_sets: &mut Vec<BackingSet>,
+    findings: &mut Findings,
 ) -> Result<Arc<dyn Objects>, StoreError> {
-    match uri {
-        StoreUri::File(folder) => Ok(Arc::new(DirectoryObjects::open(folder, host.blocking.clone()).await?)),
-        StoreUri::S3(place) => bucket::amazon(place, host).await,
-        StoreUri::Google(place) => bucket::google(place, host).await,
-        StoreUri::Azure(place) => bucket::azure(place, host).await,
-        StoreUri::Mongodb(place) => {
-            let (objects, set) = mongodb::connect(place, host).await?;
-            backing_sets.push(set);
-            Ok(objects)
+    let mut of_bucket = |opened: bucket::OpenedBucket| {
+        if opened.lacks_conditions {
+            findings.without_conditions.push(uri.clone());
         }
-    }
+        opened.objects
+    };
+    let blocking = host.blocking.clone();
+    let objects: Arc<dyn Objects> = match uri {
+        StoreUri::File(folder) => Arc::new(match access {
+            Access::Read => DirectoryObjects::open_to_read(folder, blocking).await?,
+            Access::Write => DirectoryObjects::open(folder, blocking).await?,
+        }),
+        StoreUri::S3(place) => of_bucket(bucket::amazon(place, access, host).await?),
+        StoreUri::Google(place) => of_bucket(bucket::google(place, access, host).await?),
+        StoreUri::Azure(place) => of_bucket(bucket::azure(place, access, host).await?),
+        StoreUri::Mongodb(place) => {
+            let (objects, set) = mongodb::connect(place, access, host).await?;
+            findings.backing_sets.push(set);
+            objects
+        }
+    };
+    Ok(match access {
+        Access::Read => Arc::new(ReadOnly(objects)),
+        Access::Write => objects,
+    })
 }

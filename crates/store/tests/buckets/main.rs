@@ -12,7 +12,7 @@ use std::time::Duration;
 use fixture::{INCARNATION, at, chain, replica_set};
 use headwater_host::Host;
 use headwater_model::{Epoch, StoreUri};
-use headwater_store::backend::open::{StoreUris, open};
+use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::blocks::Blocks;
 use headwater_store::conformance;
 use headwater_store::objects::{Objects, StoreError};
@@ -23,7 +23,7 @@ use service::Service;
 
 async fn opened(uri: &str, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
     let places = StoreUris::one(uri.parse().unwrap());
-    open(&places, host).await.map(|opened| opened.objects)
+    open(&places, Access::Write, host).await.map(|opened| opened.objects)
 }
 
 /// A store on the simulated service, with a key in its URI; the requests for opening it are not counted.

@@ -12,8 +12,10 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use super::client::{Connector, is_plain};
 use super::{BucketObjects, credentials};
+use crate::backend::open::Access;
 use crate::backend::probe;
 use crate::objects::{Objects, StoreError};
+use crate::ownership;
 
 /// Errors that last longer are returned: callers have time limits of their own, and another daemon may take over.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
@@ -23,36 +25,45 @@ const RETRIES: usize = 100;
 /// The environment variables that other programs take a proxy from.
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 
-/// Opens a bucket of a service with the S3 API, and checks that it is writable and honours conditions.
-pub async fn amazon(place: &S3Store, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
+/// An open bucket.
+pub struct OpenedBucket {
+    /// Its objects.
+    pub objects: Arc<dyn Objects>,
+    /// Whether it failed the test of conditional writes.
+    pub lacks_conditions: bool,
+}
+
+/// Opens a bucket of a service with the S3 API. For writing, it checks that the bucket is writable and honours conditions.
+pub async fn amazon(place: &S3Store, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let (wanted, blocking) = (place.clone(), host.blocking.clone());
     let client = move || amazon_client(&wanted, blocking);
-    let opened = opened(host, &place.prefix, place.conditions, client).await;
+    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
 
 /// Opens a bucket of Google Cloud Storage in the same way.
-pub async fn google(place: &GoogleStore, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
+pub async fn google(place: &GoogleStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let (wanted, blocking) = (place.clone(), host.blocking.clone());
     let client = move || google_client(&wanted, blocking);
-    let opened = opened(host, &place.prefix, place.conditions, client).await;
+    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
 
 /// Opens a container of Azure Blob Storage in the same way.
-pub async fn azure(place: &AzureStore, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
+pub async fn azure(place: &AzureStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let (wanted, blocking) = (place.clone(), host.blocking.clone());
     let client = move || azure_client(&wanted, blocking);
-    let opened = opened(host, &place.prefix, place.conditions, client).await;
+    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
 
 async fn opened<C: ObjectStore>(
     host: &Host,
+    access: Access,
     prefix: &str,
     conditions: Conditions,
     client: impl FnOnce() -> Result<C, StoreError> + Send + 'static,
-) -> Result<Arc<dyn Objects>, StoreError> {
+) -> Result<OpenedBucket, StoreError> {
     real::use_ring();
     let store = host.blocking(client).await?;
     let prefix = match prefix {
@@ -64,7 +75,15 @@ async fn opened<C: ObjectStore>(
         prefix,
         looks_first: false,
     };
-    let probed = probe::conditions(&objects, host).await;
+    let probed = match access {
+        Access::Write => probe::conditions(&objects, host).await,
+        // One request shows whether the address and the key are right.
+        Access::Read => match objects.get(ownership::KEY).await {
+            Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
+            Err(error) => return Err(error),
+        },
+    };
+    let lacks_conditions = probed.is_err();
     let objects = match (probed, conditions) {
         (Err(StoreError::Refused { key, detail }), Conditions::Warn) => {
             tracing::warn!(
@@ -95,7 +114,10 @@ async fn opened<C: ObjectStore>(
             objects
         }
     };
-    Ok(Arc::new(objects))
+    Ok(OpenedBucket {
+        objects: Arc::new(objects),
+        lacks_conditions,
+    })
 }
 
 /// Adds to the error of a store that does not respond that the proxy of the environment is not used, if its URI names

@@ -27,7 +27,7 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
 use client::{BODY_MAX_BYTES, innermost, is_of_certificate};
-pub use connect::{amazon, azure, google};
+pub use connect::{OpenedBucket, amazon, azure, google};
 
 use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
 

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::leftovers::Scratch;
+use crate::backend::read_only::rejected;
 use crate::objects::{ObjectMeta, Put, StoreError, check_key};
 
 /// Writes all bytes to a new file.
@@ -27,7 +28,8 @@ type WriteAll = fn(&mut File, &[u8]) -> io::Result<()>;
 /// The files of a directory store.
 pub struct Disk {
     root: PathBuf,
-    scratch: Scratch,
+    /// `None` if opened to read.
+    scratch: Option<Scratch>,
     written: AtomicU64,
     sync_failed: AtomicBool,
     /// Folders whose own directory entries are known to be durable.
@@ -95,13 +97,27 @@ impl Disk {
                 synced => synced.map_err(failed)?,
             }
         }
-        Ok(Disk {
-            scratch: Scratch::open(&root).map_err(failed)?,
+        let scratch = Scratch::open(&root).map_err(failed)?;
+        Ok(Disk::new(root, Some(scratch)))
+    }
+
+    /// Opens the directory without a change. One that does not exist is an empty store.
+    pub fn open_to_read(root: &Path) -> Result<Disk, StoreError> {
+        let shown = root.display().to_string();
+        match fs::read_dir(root) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(StoreError::refused(&shown, error)),
+            _ => Ok(Disk::new(root.to_owned(), None)),
+        }
+    }
+
+    fn new(root: PathBuf, scratch: Option<Scratch>) -> Disk {
+        Disk {
+            scratch,
             written: AtomicU64::new(0),
             sync_failed: AtomicBool::new(false),
             durable: Mutex::new(BTreeSet::from([root.clone()])),
             root,
-        })
+        }
     }
 
     /// See [`crate::objects::Objects::put_new`].
@@ -236,18 +252,19 @@ impl Disk {
     }
 
     fn write_temporary(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<PathBuf, StoreError> {
-        match self.write_scratch(bytes, write) {
+        let scratch = self.scratch.as_ref().ok_or_else(|| rejected(key))?;
+        match self.write_scratch(scratch, bytes, write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 tracing::warn!("another program removed the store's folder for temporary files; creating it again");
-                self.scratch.renew().and_then(|()| self.write_scratch(bytes, write))
+                scratch.renew().and_then(|()| self.write_scratch(scratch, bytes, write))
             }
             written => written,
         }
         .map_err(|error| write_error(key, &error))
     }
 
-    fn write_scratch(&self, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
-        let path = self.scratch.path(self.written.fetch_add(1, Ordering::Relaxed));
+    fn write_scratch(&self, scratch: &Scratch, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
+        let path = scratch.path(self.written.fetch_add(1, Ordering::Relaxed));
         let written = File::create_new(&path).and_then(|mut file| {
             write(&mut file, bytes)?;
             file.sync_all()

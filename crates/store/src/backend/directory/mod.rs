@@ -36,8 +36,21 @@ impl DirectoryObjects {
     /// Opens the directory, which is created if needed, and removes unfinished writes of processes that have ended. All
     /// file access goes through `blocking`.
     pub async fn open(root: &Path, blocking: Arc<dyn Blocking>) -> Result<DirectoryObjects, StoreError> {
+        Self::open_by(Disk::open, root, blocking).await
+    }
+
+    /// Opens an existing directory, and changes nothing in it.
+    pub async fn open_to_read(root: &Path, blocking: Arc<dyn Blocking>) -> Result<DirectoryObjects, StoreError> {
+        Self::open_by(Disk::open_to_read, root, blocking).await
+    }
+
+    async fn open_by(
+        open: fn(&Path) -> Result<Disk, StoreError>,
+        root: &Path,
+        blocking: Arc<dyn Blocking>,
+    ) -> Result<DirectoryObjects, StoreError> {
         let root = root.to_owned();
-        let disk = blocking::run(blocking.as_ref(), move || Disk::open(&root)).await?;
+        let disk = blocking::run(blocking.as_ref(), move || open(&root)).await?;
         Ok(DirectoryObjects {
             disk: Arc::new(disk),
             blocking,

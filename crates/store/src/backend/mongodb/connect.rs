@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use super::renewed::RenewedObjects;
 use super::{MongodbObjects, failure};
+use crate::backend::open::Access;
 use crate::backend::secret_file::{SecretFile, first_line};
 use crate::objects::{Objects, StoreError};
 
@@ -38,10 +39,14 @@ fn refused(shown: &str, detail: impl ToString) -> StoreError {
     StoreError::refused(shown, detail)
 }
 
-/// Opens the database and creates its index; also returns its replica set.
-pub async fn connect(place: &MongodbStore, host: &Host) -> Result<(Arc<dyn Objects>, BackingSet), StoreError> {
+/// Opens the database, and for writing creates its index; also returns its replica set.
+pub async fn connect(
+    place: &MongodbStore,
+    access: Access,
+    host: &Host,
+) -> Result<(Arc<dyn Objects>, BackingSet), StoreError> {
     let Some(file) = place.password_file.clone() else {
-        let (objects, set) = prepared(place, None, host).await?;
+        let (objects, set) = prepared(place, None, access, host).await?;
         return Ok((Arc::new(objects), set));
     };
     let (shown, named) = (redact::uri(&place.connection), file.display().to_string());
@@ -51,7 +56,7 @@ pub async fn connect(place: &MongodbStore, host: &Host) -> Result<(Arc<dyn Objec
         .await;
     let password = password.map_err(|fault| refused(&shown, format!("passwordFile {named}: {fault}")))?;
     let first = password.current().await;
-    let (objects, set) = prepared(place, Some(&first), host).await?;
+    let (objects, set) = prepared(place, Some(&first), access, host).await?;
     let renewed = RenewedObjects {
         place: place.clone(),
         host: host.clone(),
@@ -86,6 +91,7 @@ pub(super) async fn client(
 async fn prepared(
     place: &MongodbStore,
     password: Option<&str>,
+    access: Access,
     host: &Host,
 ) -> Result<(MongodbObjects, BackingSet), StoreError> {
     let shown = redact::uri(&place.connection);
@@ -95,6 +101,9 @@ async fn prepared(
         backing_set(&hello.map_err(|e| failure::of(&shown, &e))?).map_err(|detail| refused(&shown, detail))?;
     // Also include the names by which this daemon reaches them.
     set.hosts.extend(seeds);
+    if access == Access::Read {
+        return Ok((opened, set));
+    }
     let listing = IndexModel::builder()
         .keys(doc! { "_id": 1, "size": 1 })
         .options(IndexOptions::builder().name(LISTING.to_owned()).build())

@@ -240,7 +240,9 @@ async fn a_password_that_is_changed_in_its_file_is_used_without_a_restart() {
     let Ok(headwater_model::StoreUri::Mongodb(place)) = uri.parse() else {
         panic!("{uri}")
     };
-    let (store, _) = super::connect(&place, &host).await.unwrap();
+    let (store, _) = super::connect(&place, crate::backend::open::Access::Write, &host)
+        .await
+        .unwrap();
     let shown = || {
         let all = commands.0.lock().unwrap();
         let payloads = all.iter().filter_map(|(_, command)| match command.get("payload") {

@@ -1,0 +1,52 @@
+//! A store that rejects every change, whatever its key or its mount would allow.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+
+/// Passes reads on, and nothing else.
+pub struct ReadOnly(pub Arc<dyn Objects>);
+
+/// The error for a change of a store that was opened to read.
+pub(super) fn rejected(key: &str) -> StoreError {
+    StoreError::refused(key, "it was opened to read only")
+}
+
+#[async_trait]
+impl Objects for ReadOnly {
+    async fn put_new(&self, key: &str, _: Bytes) -> Result<Put, StoreError> {
+        Err(rejected(key))
+    }
+
+    async fn put(&self, key: &str, _: Bytes) -> Result<(), StoreError> {
+        Err(rejected(key))
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
+        self.0.get(key).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        self.0.get_range(key, range).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.0.list(prefix).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        Err(rejected(key))
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.0.size(key).await
+    }
+
+    fn bills_requests(&self, key: &str) -> bool {
+        self.0.bills_requests(key)
+    }
+}
