@@ -41,6 +41,7 @@ impl Backup {
         let Some(key) = rewrapped.map_err(|fault| Refusal::new(RefusalKind::Conflict, fault.to_string()))? else {
             // An earlier attempt may have ended before it wrote the key to the store.
             record::store_wrapped(ctx.objects.as_ref(), name, &wrapped).await?;
+            record::remove_earlier(ctx.objects.as_ref(), name, &wrapped).await?;
             return Ok(rewrapped_view(false, wrapped));
         };
         let command = headwater_cluster::Command::RewrapKey {
@@ -49,6 +50,7 @@ impl Backup {
         };
         submit(&ctx.control, command).await?;
         record::store_wrapped(ctx.objects.as_ref(), name, &key).await?;
+        record::remove_earlier(ctx.objects.as_ref(), name, &key).await?;
         tracing::info!(deployment = %name, master = %key.master, "the data key is wrapped by another master key");
         Ok(rewrapped_view(true, key))
     }

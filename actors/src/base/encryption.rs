@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_model::{DeploymentName, WrappedKey};
-use headwater_store::objects::{Objects, StoreError};
+use headwater_store::objects::{Objects, StoreError, tidied};
 use headwater_store::sealed::{DataKey, SealedObjects, record};
 use tokio::time::timeout;
 
@@ -34,6 +34,8 @@ pub async fn objects_of(
     let key = open(ctx, deployment, &wrapped).await?;
     if purpose == Purpose::Write {
         record::store_wrapped(ctx.objects.as_ref(), deployment, &wrapped).await?;
+        let removed = record::remove_earlier(ctx.objects.as_ref(), deployment, &wrapped).await;
+        tidied("an earlier wrapping of a data key", removed);
     }
     Ok(sealed(ctx, ctx.objects.clone(), key))
 }

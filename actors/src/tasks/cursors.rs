@@ -6,7 +6,7 @@
 use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::Cursor;
-use headwater_store::objects::StoreError;
+use headwater_store::objects::{StoreError, tidied};
 use headwater_store::repository;
 
 use crate::replica_set::ReplicaSetContext;
@@ -65,7 +65,6 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 
 /// Removes the stored cursor of a restore that is over.
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
-    if let Err(error) = set.repository.objects().delete(&key(&set.id, restore)).await {
-        tracing::warn!(restore, %error, "the cursor of a restore could not be removed from the store");
-    }
+    let removed = set.repository.objects().delete(&key(&set.id, restore)).await;
+    tidied("the cursor of a restore", removed);
 }

@@ -11,6 +11,7 @@ use headwater_cluster::Command;
 use headwater_cluster::ReplicaSet;
 use headwater_head::{Head, MissingDocument, Sample};
 use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
+use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
 use crate::base::submit::submit;
@@ -313,7 +314,7 @@ impl SyncWork {
         let (_, record) = self.set.record()?;
         self.publish(&record, Phase::Complete).await?;
         // Never earlier: until the recovery image is published, the slices are the only copy.
-        self.stores.sync.remove_all().await?;
+        tidied("the slices of the initial sync", self.stores.sync.remove_all().await);
         self.set.supervisor_waker.wake();
         Ok(NextStep::Idle)
     }

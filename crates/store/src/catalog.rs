@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
-use crate::objects::{Objects, Put, StoreError};
+use crate::objects::{Objects, Put, StoreError, tidied};
 
 /// The folder of the catalogs.
 pub const FOLDER: &str = "catalog/";
@@ -102,10 +102,15 @@ fn seal<T: Serialize>(catalog: &T) -> Result<Bytes, StoreError> {
 /// Writes a catalog unless one of that name exists, then removes all but the newest [`KEPT`].
 pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catalog: &T) -> Result<Put, StoreError> {
     let put = objects.put_new(&name.key(), seal(catalog)?).await?;
+    tidied("old catalogs", remove_old(objects).await);
+    Ok(put)
+}
+
+async fn remove_old(objects: &dyn Objects) -> Result<(), StoreError> {
     for old in list(objects).await?.into_iter().skip(KEPT) {
         objects.delete(&old.key()).await?;
     }
-    Ok(put)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use headwater_model::Epoch;
 
 use crate::json_record;
-use crate::objects::{Objects, StoreError};
+use crate::objects::{Objects, StoreError, tidied};
 
 const KIND: &str = "fence";
 
@@ -38,7 +38,10 @@ impl Fence {
         fence.objects.put_new(&fence.key(epoch.0), record).await?;
         // If two writers claim at the same time, at least one of them sees the record of the other.
         for lower in fence.check().await? {
-            fence.objects.delete(&fence.key(lower)).await?;
+            tidied(
+                "the fence of a former owner",
+                fence.objects.delete(&fence.key(lower)).await,
+            );
         }
         Ok(Arc::new(fence))
     }

@@ -189,6 +189,14 @@ pub trait Objects: Send + Sync + 'static {
     }
 }
 
+/// Takes the outcome of a step that only removes what no longer counts. Its failure must not stop the work that it follows,
+/// since a key without the right to delete would then stop the backup.
+pub fn tidied<T>(what: &str, outcome: Result<T, StoreError>) {
+    if let Err(error) = outcome {
+        tracing::warn!(%error, "{what} cannot be removed from the store now");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

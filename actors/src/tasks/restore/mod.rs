@@ -20,6 +20,7 @@ use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::{LoadFault, Loaded, Settings, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
 use headwater_restore::source::SourceFault;
+use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
 use crate::base::submit::submit;
@@ -68,13 +69,13 @@ impl RestoreWork {
     }
 
     /// Removes temporary data of restores that ended on another node or between two attempts.
-    async fn tidy(&mut self, state: &State) -> Result<(), Fault> {
+    async fn tidy(&mut self, state: &State) {
         if !self.tidied {
-            cursors::remove_all_but(&self.set, |id| {
+            let removed = cursors::remove_all_but(&self.set, |id| {
                 let goes_on = |restore: &Restore| self.is_ours(id, restore) || can_resume(restore);
                 state.restores.get(&id).is_some_and(goes_on)
-            })
-            .await?;
+            });
+            tidied("the cursors of ended restores", removed.await);
             self.tidied = true;
         }
         let over: Vec<u64> = self
@@ -86,7 +87,6 @@ impl RestoreWork {
         for id in over {
             self.forget(id).await;
         }
-        Ok(())
     }
 
     async fn forget(&mut self, id: u64) {
@@ -155,7 +155,7 @@ fn is_running(state: &State, id: u64) -> bool {
 impl Work for RestoreWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let (state, record) = self.set.record()?;
-        self.tidy(&state).await?;
+        self.tidy(&state).await;
         let Some((id, restore)) = self.next(&state) else {
             return Ok(NextStep::Idle);
         };

@@ -34,7 +34,7 @@ fn name(deployment: &DeploymentName, wrapped: &WrappedKey) -> String {
     format!("{}{:016x}", of_key(deployment, wrapped.key), wrapped.revision)
 }
 
-/// Makes the wrapped key durable in the store, and removes older revisions. Repeating it is harmless.
+/// Makes the wrapped key durable in the store. Repeating it is harmless.
 pub async fn store_wrapped(
     objects: &dyn Objects,
     deployment: &DeploymentName,
@@ -53,6 +53,17 @@ pub async fn store_wrapped(
         // The stored record differs. The control state decides which key is right.
         objects.put(&own, sealed).await?;
     }
+    Ok(())
+}
+
+/// Removes the earlier wrappings of a data key, so that former master keys open it no longer. This wrapping must be stored.
+pub async fn remove_earlier(
+    objects: &dyn Objects,
+    deployment: &DeploymentName,
+    wrapped: &WrappedKey,
+) -> Result<(), StoreError> {
+    let own = name(deployment, wrapped);
+    let present = objects.list(&of_key(deployment, wrapped.key)).await?;
     for lower in present.iter().filter(|object| object.key < own) {
         objects.delete(&lower.key).await?;
     }
@@ -110,6 +121,7 @@ mod tests {
         assert_eq!(read(&objects, &shop).await.unwrap(), []);
         for revision in [1, 1, 2] {
             store_wrapped(&objects, &shop, &wrapped(revision)).await.unwrap();
+            remove_earlier(&objects, &shop, &wrapped(revision)).await.unwrap();
             assert_eq!(read(&objects, &shop).await.unwrap(), [wrapped(revision)]);
         }
         assert_eq!(objects.contents().len(), 1);
