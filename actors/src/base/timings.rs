@@ -109,6 +109,10 @@ impl Objects for TimedObjects {
         self.timed("size", self.inner.size(key)).await
     }
 
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.inner.make_durable(key).await
+    }
+
     fn bills_requests(&self, key: &str) -> bool {
         self.inner.bills_requests(key)
     }

@@ -27,6 +27,14 @@ pub enum StoreError {
         /// The backend's error message.
         detail: String,
     },
+    /// An fsync has failed, so the kernel may have dropped a change. The store takes no more writes from this process.
+    #[error("an fsync of the store failed, so it does not take {key}: {detail}")]
+    NotDurable {
+        /// The object.
+        key: String,
+        /// The error of the operating system.
+        detail: String,
+    },
     /// Stored bytes are damaged; retrying does not help.
     #[error("object {key} is damaged: {detail}; run `headwater verify data`")]
     Damaged {
@@ -176,6 +184,12 @@ pub trait Objects: Send + Sync + 'static {
         found
             .map(|object| object.size)
             .ok_or_else(|| StoreError::NotFound(key.to_owned()))
+    }
+    /// Makes an object durable that this process has only read. In a directory an object can be read before its writer's
+    /// fsync has ended, and after it has failed; elsewhere what can be read is durable. An object that is deleted meanwhile
+    /// may come back. A wrapper passes the call on.
+    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
+        Ok(())
     }
     /// Whether the store bills every request for this key, a listing like a write, as buckets do. Callers then put more
     /// into one object, and do not list where another request answers the question. A wrapper passes on the answer of

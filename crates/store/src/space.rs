@@ -120,6 +120,10 @@ impl Objects for SpaceMonitor {
         self.objects.size(key).await
     }
 
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.objects.make_durable(key).await
+    }
+
     fn bills_requests(&self, key: &str) -> bool {
         self.objects.bills_requests(key)
     }

@@ -112,6 +112,10 @@ impl Objects for SplitObjects {
         self.of(key).size(key).await
     }
 
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.of(key).make_durable(key).await
+    }
+
     fn bills_requests(&self, key: &str) -> bool {
         self.of(key).bills_requests(key)
     }

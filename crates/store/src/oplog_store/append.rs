@@ -1,5 +1,6 @@
 //! Appending a slice.
 
+use headwater_model::Optime;
 use headwater_protocol::agent::TailOrder;
 use headwater_protocol::frame::Frame;
 use headwater_protocol::slices::OplogSliceHeader;
@@ -31,6 +32,7 @@ impl OplogStore {
         let _one_at_a_time = self.appending.lock().await;
         loop {
             let (relation, tip) = self.relate(&header)?;
+            self.make_durable(tip.after).await?;
             match relation {
                 Relation::Follows => {
                     if let Some(appended) = self.extend(&key, &header, &frame, &tip).await? {
@@ -137,9 +139,24 @@ impl OplogStore {
         })
     }
 
+    /// Makes the chain durable up to a tip that was found in the store. Only its last slice can be in doubt, since no writer
+    /// extends a tip before this call.
+    async fn make_durable(&self, tip: Optime) -> Result<(), StoreError> {
+        if tip <= *self.durable.lock() {
+            return Ok(());
+        }
+        let last = self.read_index(|index| index.slices.range(..tip).next_back().map(|(previous, _)| *previous))?;
+        if let Some(previous) = last {
+            self.objects.make_durable(&keys::slice(&self.folder, previous)).await?;
+        }
+        *self.durable.lock() = tip;
+        Ok(())
+    }
+
     fn advance(&self, size: u64, tip: ChainPosition) -> Result<TailOrder, StoreError> {
         let mut index = self.index();
         let index = index.as_mut().ok_or_else(|| self.not_begun())?;
+        *self.durable.lock() = tip.after;
         // A refresh by a reader may have found the slice already.
         if index.tip.after < tip.after {
             index.extend(size, tip);
@@ -166,6 +183,7 @@ impl OplogStore {
         if found.header.previous_slice != tip.slice {
             return Err(self.broken(tip.after, "its successor follows another slice"));
         }
+        self.objects.make_durable(&keys::slice(&self.folder, tip.after)).await?;
         self.advance(found.frame.bytes().len() as u64, found.anchor())?;
         Ok(())
     }

@@ -239,6 +239,12 @@ impl OplogStore {
         let manifest = self.read_index(|index| index.manifest.clone())?;
         let floor = manifest.floor().after;
         self.unmerged_keys.lock().forget_before(floor);
+        // Another process may have written the manifest, and failed to sync it.
+        if listing.manifests.iter().any(|number| *number < manifest.number) {
+            self.objects
+                .make_durable(&keys::manifest(&self.folder, manifest.number))
+                .await?;
+        }
         for previous in listing.slices.into_keys().filter(|previous| *previous < floor) {
             self.objects.delete(&keys::slice(&self.folder, previous)).await?;
         }

@@ -50,6 +50,8 @@ pub struct OplogStore {
     incarnation: Incarnation,
     folder: String,
     index: Mutex<Option<Index>>,
+    /// The chain is known to be durable up to here; see [`Objects::make_durable`].
+    durable: Mutex<Optime>,
     /// One append at a time.
     appending: tokio::sync::Mutex<()>,
     /// One merge or trim at a time.
@@ -88,6 +90,7 @@ impl OplogStore {
             incarnation,
             folder: keys::folder(prefix, incarnation),
             index: Mutex::default(),
+            durable: Mutex::new(Optime::ZERO),
             appending: tokio::sync::Mutex::default(),
             maintaining: tokio::sync::Mutex::default(),
             looked: Mutex::default(),

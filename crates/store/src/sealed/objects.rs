@@ -163,6 +163,10 @@ impl Objects for SealedObjects {
         Ok(format::plain_len(self.length(key).await?).unwrap_or(0))
     }
 
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.objects.make_durable(key).await
+    }
+
     fn bills_requests(&self, key: &str) -> bool {
         self.objects.bills_requests(key)
     }

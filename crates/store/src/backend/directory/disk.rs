@@ -13,7 +13,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -31,7 +32,8 @@ pub struct Disk {
     /// `None` if opened to read.
     scratch: Option<Scratch>,
     written: AtomicU64,
-    sync_failed: AtomicBool,
+    /// The error of the first fsync of a folder that failed.
+    sync_failed: OnceLock<String>,
     /// Folders whose own directory entries are known to be durable.
     durable: Mutex<BTreeSet<PathBuf>>,
 }
@@ -114,7 +116,7 @@ impl Disk {
         Disk {
             scratch,
             written: AtomicU64::new(0),
-            sync_failed: AtomicBool::new(false),
+            sync_failed: OnceLock::new(),
             durable: Mutex::new(BTreeSet::from([root.clone()])),
             root,
         }
@@ -304,19 +306,25 @@ impl Disk {
     /// Opens a folder before anything in it is changed. If that fails, for want of file descriptors or permissions,
     /// nothing is lost; after a change it would be too late, since the change could not be made durable.
     fn open_folder(&self, key: &str, folder: &Path) -> Result<File, StoreError> {
-        if self.sync_failed.load(Ordering::SeqCst) {
-            let detail = "an earlier fsync of a folder failed; check the disk, then restart this process";
-            return Err(StoreError::unavailable(key, detail));
-        }
+        self.require_no_failed_sync(key)?;
         File::open(folder).map_err(|error| write_error(key, &error))
     }
 
     fn sync_opened(&self, key: &str, folder: &File) -> Result<(), StoreError> {
-        folder.sync_all().map_err(|error| {
-            // After a failed fsync the kernel may have dropped what it could not write, and reports that only once.
-            self.sync_failed.store(true, Ordering::SeqCst);
+        if let Err(error) = folder.sync_all() {
             tracing::error!(%error, key, "fsync of a folder failed; no more writes until restart");
-            write_error(key, &error)
+            self.sync_failed.get_or_init(|| error.to_string());
+        }
+        // The kernel reports a failed writeback once, so another write may have got the error for this one.
+        self.require_no_failed_sync(key)
+    }
+
+    fn require_no_failed_sync(&self, key: &str) -> Result<(), StoreError> {
+        self.sync_failed.get().map_or(Ok(()), |detail| {
+            Err(StoreError::NotDurable {
+                key: key.to_owned(),
+                detail: detail.clone(),
+            })
         })
     }
 }

@@ -130,6 +130,15 @@ impl Objects for DirectoryObjects {
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
         self.read(key, |disk, key| disk.size(key)).await
     }
+
+    /// Writes the object again: another fsync would succeed without writing what a failed one has dropped.
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        match self.get(key).await {
+            Ok(bytes) => self.put(key, bytes).await,
+            Err(StoreError::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 #[cfg(test)]
