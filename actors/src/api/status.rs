@@ -16,7 +16,7 @@ use crate::api::backup::Backup;
 use crate::api::checkpoints;
 use crate::api::schedule::{explain, tier_text};
 use crate::base::error::not_found;
-use crate::node::sharding;
+use crate::node::{sharding, store_conditions};
 use crate::restores::{bases, oplog_range, undamaged};
 
 impl Backup {
@@ -67,6 +67,9 @@ impl Backup {
             .map(|((set, id), s)| {
                 let mut view = snapshot_view(state, set, id, s);
                 explain(&mut view, plans.get(set));
+                if self.node.store_emptied.lock().is_some() {
+                    view.damaged = Some(store_conditions::EMPTIED.to_owned());
+                }
                 (s.asked_ms, view)
             })
             .collect();

@@ -16,7 +16,7 @@ use headwater_model::{BackupState, DeploymentName, ReplicaSetId, server_version}
 use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::ContiguousRange;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::api::backup::Backup;
 use crate::api::checkpoints;
@@ -30,6 +30,8 @@ use crate::restores::oplog_range;
 
 /// How long the owner of a replica set may take to report its state.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the store may take to show the oplog of a replica set whose owner does not answer.
+const STORE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The result of a survey.
 pub(crate) struct Survey {
@@ -217,25 +219,38 @@ impl Backup {
         {
             Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
-                let oplog_range = match self.to_read(id).await {
-                    Ok(set) => oplog_range(&set, state, record.incarnation).await?,
-                    // If the master key is missing, the replica set cannot be read. That must not hide all others.
-                    Err(locked) if locked.kind == RefusalKind::Unavailable => None,
-                    Err(other) => return Err(other),
+                let read = async { oplog_range(&*self.to_read(id).await?, state, record.incarnation).await };
+                let oplog_range = match timeout(STORE_PATIENCE, read).await {
+                    Ok(Ok(range)) => range,
+                    // Neither a missing master key nor a store that does not answer may hide the state of all others.
+                    Ok(Err(other)) if other.kind != RefusalKind::Unavailable => return Err(other),
+                    _ => None,
                 };
                 let mut conditions = alerts::open_conditions(state, &id.to_string());
                 conditions.push(Condition::hindered(self.now_ms(), refusal.message.clone()));
-                conditions.extend(self.standing_conditions(state, id));
-                let health = health::of(conditions, record.phase == Phase::Complete, self.now_ms());
-                let status = ReplicaSetStatus {
-                    problem: record.problem.clone().or(Some(refusal.message)),
-                    state: Some(health.state),
-                    troubles: health.troubles,
-                    ..self.plain_status(state, id, record, oplog_range)
-                };
+                let mut status = self.status_with(state, id, record, oplog_range, conditions);
+                status.problem.get_or_insert(refusal.message);
                 Ok((status, false))
             }
             answer => Ok((answer?, true)),
+        }
+    }
+
+    /// The status of a replica set that is not open here, with these conditions and those that always hold.
+    fn status_with(
+        &self,
+        state: &State,
+        id: &ReplicaSetId,
+        record: &ReplicaSet,
+        oplog_range: Option<ContiguousRange>,
+        mut conditions: Vec<Condition>,
+    ) -> ReplicaSetStatus {
+        conditions.extend(self.standing_conditions(state, id));
+        let health = health::of(conditions, record.phase == Phase::Complete, self.now_ms());
+        ReplicaSetStatus {
+            state: Some(health.state),
+            troubles: health.troubles,
+            ..self.plain_status(state, id, record, oplog_range)
         }
     }
 
@@ -293,8 +308,28 @@ impl Backup {
         }
     }
 
-    /// The status of a replica set that this node owns.
+    /// The status of a replica set that this node owns. It may have to open the stores first, so it is answered without them
+    /// once they are known to be in trouble.
     pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
+        let without_store = || {
+            let (state, conditions) = (self.node.ctx.control.state(), self.node.store_conditions());
+            let record = state.replica_sets.get(id).filter(|record| self.node.owns(record))?;
+            (!conditions.is_empty()).then(|| self.status_with(&state, id, record, None, conditions))
+        };
+        let mut opened = std::pin::pin!(self.opened_status(id));
+        loop {
+            match timeout(PATIENCE / 2, &mut opened).await {
+                Ok(Ok(status)) => return Ok(status),
+                Ok(Err(refusal)) => return without_store().ok_or(refusal),
+                Err(_) => {}
+            }
+            if let Some(status) = without_store() {
+                return Ok(status);
+            }
+        }
+    }
+
+    async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
         let set = self.node.set(id).await?;
         let state = self.node.ctx.control.state();
         let (_, record) = set.record()?;
@@ -308,6 +343,15 @@ impl Backup {
         }
         let presence = self.node.agent(&report.agent);
         let host = presence.as_ref().map_or_else(String::new, |p| p.request.host.clone());
+        let mut of_store = self.node.store_conditions();
+        if of_store.is_empty() && record.phase == Phase::Complete && oplog_range.is_none() {
+            let name = id.deployment();
+            let reason = format!(
+                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data {name}` shows \
+                 what is left, and `headwater deployment resync {name}` begins again"
+            );
+            of_store.push(Condition::problem(BackupState::Damaged, None, reason));
+        }
         let facts = HealthInputs {
             now: Instant::now(),
             now_ms: self.now_ms(),
@@ -316,7 +360,7 @@ impl Backup {
             tip: oplog_range.map(|range| range.tip),
             report: &report,
             host: &host,
-            full_for: self.node.space.full_for(),
+            of_store,
             trouble: set.live_status.trouble(),
             open: alerts::open_conditions(&state, &id.to_string()),
             behind_s: self.node.ctx.tuning.thresholds.oplog_behind_s,

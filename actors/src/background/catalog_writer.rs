@@ -172,7 +172,6 @@ async fn write(objects: &dyn Objects, index: u64, now: &StoredCatalog) -> Result
 }
 
 async fn watch(node: Weak<Node>) {
-    let mut is_reported = false;
     loop {
         tokio::time::sleep(CLAIM_EVERY).await;
         let Some(node) = node.upgrade() else { return };
@@ -189,15 +188,15 @@ async fn watch(node: Weak<Node>) {
                 };
                 node.ctx.host.exit.exit(ExitReason::Fenced(text));
             }
-            Ok(Some(_)) => is_reported = false,
+            Ok(Some(_)) => *node.store_emptied.lock() = None,
             Ok(None) if !own.is_empty() => match ownership::reclaim(node.ctx.objects.as_ref(), &own).await {
-                Ok(ClusterTraces::Of(owner)) if owner == own => is_reported = false,
-                Ok(_) if !is_reported => {
+                Ok(ClusterTraces::Of(owner)) if owner == own => *node.store_emptied.lock() = None,
+                Ok(_) if node.store_emptied.lock().is_none() => {
                     tracing::error!(
                         "the store no longer records that it belongs to this cluster: check that it is mounted, and that no \
                          other program deletes objects there. A daemon that is started now refuses it"
                     );
-                    is_reported = true;
+                    *node.store_emptied.lock() = Some(Instant::now());
                 }
                 _ => {}
             },

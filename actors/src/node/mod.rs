@@ -12,6 +12,7 @@ pub mod rpc;
 pub mod sharding;
 mod source_trials;
 mod start;
+pub mod store_conditions;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,7 @@ use headwater_cluster::checkpoints::Stage;
 use headwater_cluster::{NodeId, ReplicaSet};
 use headwater_model::{DeploymentName, Epoch, ReplicaSetId, SnapshotId};
 use headwater_protocol::agent::OrdersRequest;
-use headwater_store::space::Space;
+use headwater_store::health::StoreHealth;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -58,8 +59,10 @@ pub struct Node {
     pub ctx: NodeContext,
     /// Shows which nodes answer.
     pub failure_detector: FailureDetector,
-    /// Whether the store has space, judging by this node's writes.
-    pub space: Space,
+    /// Whether the store answers and has space, judging by this node's requests.
+    pub(crate) store_health: Arc<StoreHealth>,
+    /// Since when the store has neither this cluster's claim nor its catalogs.
+    pub(crate) store_emptied: Mutex<Option<Instant>>,
     /// The durations of this node's requests to the store.
     pub(crate) store_timings: Timings,
     /// The directories of all nodes.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::Arbiter;
 use headwater_protocol::agent::Refusal;
-use headwater_store::space::{Space, SpaceMonitor};
+use headwater_store::health::{Monitored, StoreHealth};
 use parking_lot::Mutex;
 
 use crate::base::context::NodeContext;
@@ -13,7 +13,7 @@ use crate::base::timings::{TimedObjects, Timings};
 use crate::node::disks::Disks;
 use crate::node::failure_detector::FailureDetector;
 use crate::node::source_trials::Trials;
-use crate::node::{Node, leader, membership};
+use crate::node::{Node, leader, membership, store_conditions};
 
 impl Node {
     /// Starts the node: it registers with the cluster, and from then on owns the replica sets that the control state assigns
@@ -27,14 +27,18 @@ impl Node {
             inner: ctx.objects,
             timings: store_timings.clone(),
         });
-        let space = Space::default();
-        ctx.objects = Arc::new(SpaceMonitor::new(ctx.objects, space.clone()));
+        let store_health = Arc::<StoreHealth>::default();
+        ctx.objects = Arc::new(Monitored {
+            objects: ctx.objects,
+            health: store_health.clone(),
+        });
         let node = Arc::new(Node {
             start: ctx.host.entropy.number().max(1),
             arbiters: (0..ctx.tuning.threads).map(|_| Arbiter::new()).collect(),
             ctx,
             failure_detector: FailureDetector::default(),
-            space,
+            store_health,
+            store_emptied: Mutex::default(),
             store_timings,
             disks: Disks::default(),
             floor: OnceLock::new(),
@@ -54,6 +58,7 @@ impl Node {
         }
         membership::spawn(&node);
         leader::spawn(&node);
+        store_conditions::spawn(&node);
         Ok(node)
     }
 }

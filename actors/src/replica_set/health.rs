@@ -40,8 +40,8 @@ pub(crate) struct HealthInputs<'a> {
     pub report: &'a AgentReport,
     /// The host of that agent; empty if it is not known.
     pub host: &'a str,
-    /// For how long the store has been full.
-    pub full_for: Option<Duration>,
+    /// The conditions that the store causes.
+    pub of_store: Vec<Condition>,
     /// Why work fails, and for how long it has.
     pub trouble: Option<(Duration, String)>,
     /// The conditions whose alerts are open.
@@ -84,12 +84,14 @@ impl HealthInputs<'_> {
 
     /// What keeps an active backup from being protected, except damage.
     pub fn conditions(&self) -> Vec<Condition> {
-        let mut found = Vec::new();
-        if let Some(span) = self.full_for {
-            let reason = "the store is full: free or add space. Nothing acknowledged is lost, and the backup continues by itself";
-            let since_ms = Some(self.ago_ms(span));
-            found.push(Condition::new(BackupState::StoreFull, since_ms, reason.to_owned()));
-        } else if let Some((span, text)) = self.trouble.as_ref().filter(|(span, _)| *span >= HINDERED_FOR) {
+        let mut found = self.of_store.clone();
+        // Work fails, and the backup falls behind, for the store's reason.
+        let is_store_well = found.is_empty();
+        if let Some((span, text)) = self
+            .trouble
+            .as_ref()
+            .filter(|(span, _)| is_store_well && *span >= HINDERED_FOR)
+        {
             found.push(Condition::hindered(self.ago_ms(*span), text.clone()));
         }
         if self.report.received.is_none() && self.silence(self.owned) < FOUND_WITHIN {
@@ -104,10 +106,11 @@ impl HealthInputs<'_> {
             .filter(|lag| self.is_complete && *lag >= self.behind_s.min(BEHIND_S))
         {
             let tip_ms = self.tip.map_or(0, |tip| i64::from(tip.ts.seconds()) * 1000);
-            let reason = format!(
-                "the source's changes are stored up to {} only: check the load and the network of source, agent and daemon",
-                rfc3339(tip_ms)
-            );
+            let cure = match is_store_well {
+                true => "check the load and the network of source, agent and daemon",
+                false => "the store does not take them",
+            };
+            let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
             found.push(Condition::new(BackupState::Behind, since_ms, reason));
         }
@@ -273,7 +276,7 @@ mod tests {
             tip: report.source_newest,
             report,
             host: "db1",
-            full_for: None,
+            of_store: Vec::new(),
             trouble: None,
             open: Vec::new(),
             behind_s: 300,
@@ -372,7 +375,7 @@ mod tests {
         assert_eq!(states(&failing(59)), []);
         assert_eq!(states(&failing(60)), [BackupState::Behind]);
         let full = HealthInputs {
-            full_for: Some(Duration::from_secs(1)),
+            of_store: vec![Condition::new(BackupState::StoreFull, None, String::new())],
             ..failing(60)
         };
         assert_eq!(states(&full), [BackupState::StoreFull]);

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub enum BackupState {
     /// The store has no space: nothing new is stored.
     StoreFull,
+    /// The store does not answer, or rejects writes: nothing new is stored.
+    StoreUnreachable,
     /// Something stored is damaged.
     Damaged,
     /// The source refuses the agent: login, rights, version.
@@ -33,8 +35,9 @@ pub enum BackupState {
 
 impl BackupState {
     /// All of them, in order.
-    pub const ALL: [BackupState; 10] = [
+    pub const ALL: [BackupState; 11] = [
         BackupState::StoreFull,
+        BackupState::StoreUnreachable,
         BackupState::Damaged,
         BackupState::SourceRefuses,
         BackupState::SourceUnreachable,
@@ -50,6 +53,7 @@ impl BackupState {
     pub fn name(self) -> &'static str {
         match self {
             BackupState::StoreFull => "store_full",
+            BackupState::StoreUnreachable => "store_unreachable",
             BackupState::Damaged => "damaged",
             BackupState::SourceRefuses => "source_refuses",
             BackupState::SourceUnreachable => "source_unreachable",

@@ -108,6 +108,11 @@ pub const PACK_TARGET_BYTES: usize = 16 * MIB;
 
 /// Changes in memory before they are flushed into a layer.
 pub const MEMTABLE_BUDGET_BYTES: usize = 96 * MIB;
+/// One megabit per second, the slowest line that a database is backed up over: a pack of 16 MiB then takes two minutes.
+pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
+/// A store that gives no answer for so many seconds is unreachable. A MongoDB store elects a primary within less, and the
+/// alert still opens within a minute.
+pub const STORE_SILENT_S: u64 = 30;
 /// Blocks in memory in a block cache.
 pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
 /// The most layers of a head before it must be compacted.

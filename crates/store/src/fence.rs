@@ -33,9 +33,7 @@ impl Fence {
             folder: format!("{prefix}fence/"),
             epoch,
         };
-        fence.check().await?;
-        let record = json_record::seal(KIND, &epoch.0)?;
-        fence.objects.put_new(&fence.key(epoch.0), record).await?;
+        fence.write().await?;
         // If two writers claim at the same time, at least one of them sees the record of the other.
         for lower in fence.check().await? {
             tidied(
@@ -44,6 +42,22 @@ impl Fence {
             );
         }
         Ok(Arc::new(fence))
+    }
+
+    /// Writes this writer's record, unless there is one of a higher epoch.
+    pub async fn write(&self) -> Result<(), StoreError> {
+        self.check().await?;
+        let record = json_record::seal(KIND, &self.epoch.0)?;
+        self.objects.put_new(&self.key(self.epoch.0), record).await.map(drop)
+    }
+
+    /// Whether the record is still there. Only a successor removes it, which is [`StoreError::Fenced`]; so `false` means that
+    /// another program deletes objects.
+    pub async fn is_there(&self) -> Result<bool, StoreError> {
+        match self.objects.size(&self.key(self.epoch.0)).await {
+            Err(StoreError::NotFound(_)) => self.check().await.map(|_| false),
+            found => found.map(|_| true),
+        }
     }
 
     /// The epoch of this writer.

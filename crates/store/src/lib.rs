@@ -9,7 +9,7 @@
 //! * [`sealed`]: encryption at rest; [`block_id`]: how blocks get their ids.
 //! * [`ownership`], [`catalog`]: which cluster a store belongs to, and that cluster's description of what the store
 //!   holds.
-//! * [`space`]: whether a store is full.
+//! * [`health`]: whether a store answers and has space.
 //! * [`json_record`]: small checksummed records.
 //!
 //! Every format here is described in the file that writes it, and has a test with fixed bytes.
@@ -21,6 +21,7 @@ pub mod blocks;
 pub mod catalog;
 pub mod conformance;
 pub mod fence;
+pub mod health;
 pub mod images;
 pub mod json_record;
 pub mod memory_blocks;
@@ -34,5 +35,4 @@ pub mod release;
 pub mod repository;
 pub mod sealed;
 mod slice_error;
-pub mod space;
 pub mod sync_store;

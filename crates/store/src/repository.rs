@@ -99,6 +99,11 @@ impl Repository {
         self.objects.as_ref()
     }
 
+    /// The fence; `None` if opened for reading.
+    pub fn fence(&self) -> Option<&Fence> {
+        self.fence.as_deref()
+    }
+
     /// The blocks.
     pub fn blocks(&self) -> &Arc<PackStore> {
         &self.blocks

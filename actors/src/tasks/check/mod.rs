@@ -19,11 +19,13 @@ mod verification;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::{Command, Level, ReplicaSet};
 use headwater_model::Phase;
+use headwater_store::ownership;
 use tokio::time::Instant;
 
 use crate::base::submit::submit;
@@ -31,11 +33,16 @@ use crate::base::worker::{Fault, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
 use run::Run;
 
+/// How often the fence is looked for: one request, and the damage that its loss shows is reported within a minute.
+const FENCE_EVERY: Duration = Duration::from_secs(30);
+
 /// The work of the Check child.
 pub struct CheckWork {
     set: Arc<ReplicaSetContext>,
     /// When the definitions of collections were last compared with the source.
     compared: Instant,
+    /// When the fence was last looked for.
+    fence_seen: Instant,
 }
 
 impl CheckWork {
@@ -44,6 +51,7 @@ impl CheckWork {
         CheckWork {
             set,
             compared: Instant::now(),
+            fence_seen: Instant::now(),
         }
     }
 
@@ -98,6 +106,25 @@ impl CheckWork {
         Ok(())
     }
 
+    /// Checks the structure if the fence is gone, since whatever deleted it may have deleted more. A store without a claim may
+    /// only be unmounted; the node reports that, and nothing is recorded as damage.
+    async fn watch_fence(&mut self) -> Result<(), Fault> {
+        let fence = self.set.repository.fence();
+        let Some(fence) = fence.filter(|_| self.fence_seen.elapsed() >= FENCE_EVERY) else {
+            return Ok(());
+        };
+        self.fence_seen = Instant::now();
+        // The node reports a store that does not answer, and the writers notice a successor.
+        let is_lost = matches!(fence.is_there().await, Ok(false))
+            && matches!(ownership::owner(self.set.ctx.objects.as_ref()).await, Ok(Some(_)));
+        if is_lost {
+            tracing::warn!("another program has deleted objects of this backup; its structure is verified");
+            self.ask(CheckKind::Structure, self.set.ctx.host.clock.now_ms()).await?;
+            fence.write().await?;
+        }
+        Ok(())
+    }
+
     async fn ask_comparison(&self, full: bool) -> Result<(), Fault> {
         let kind = CheckKind::Source { full, dry_run: false };
         self.ask(kind, self.set.ctx.host.clock.now_ms()).await
@@ -144,6 +171,7 @@ impl Work for CheckWork {
         let (state, record) = self.set.record()?;
         let known = state.integrity_of(&self.set.id);
         let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {
+            self.watch_fence().await?;
             self.request_due_checks(&record, known, state.level).await?;
             if record.phase == Phase::Complete && state.level > Level::FIRST {
                 self.compare_definitions().await?;

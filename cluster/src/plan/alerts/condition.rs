@@ -37,9 +37,14 @@ impl Condition {
 
     /// The condition of a backup whose work fails repeatedly.
     pub fn hindered(since_ms: i64, reason: String) -> Self {
+        Condition::problem(BackupState::Behind, Some(since_ms), reason)
+    }
+
+    /// A condition whose alert has the kind `backup_problem`, whatever its state.
+    pub fn problem(state: BackupState, since_ms: Option<i64>, reason: String) -> Self {
         Condition {
             kind: BACKUP_PROBLEM.to_owned(),
-            ..Condition::new(BackupState::Behind, Some(since_ms), reason)
+            ..Condition::new(state, since_ms, reason)
         }
     }
 

@@ -175,9 +175,9 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         };
         if deployment.active && !left {
             if let Some(sight) = inputs.sets.get(set) {
-                // Stopped deployments and damage are in the control state, and are reported above and below.
+                // Stopped deployments and damaged objects are in the control state, and are reported above and below.
                 let seen = sight.conditions.iter().filter(is_due);
-                let seen = seen.filter(|c| !matches!(c.state, BackupState::Stopped | BackupState::Damaged));
+                let seen = seen.filter(|c| c.state != BackupState::Stopped && c.kind != "damage");
                 found.extend(seen.map(|condition| Trouble::of(set.to_string(), condition)));
                 found.extend(head_behind(set, sight, limits));
                 found.extend(clocks_differ(set, sight));

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_host::real::read_pem;
+use headwater_model::limits::STORE_SLOWEST_BYTES_PER_SECOND;
 
 use async_trait::async_trait;
 use object_store::client::{
@@ -17,8 +18,6 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// After this long without a byte of a response, the request counts as lost. Amazon responds within a second; a small
 /// service with busy disks may take half a minute.
 const SILENCE: Duration = Duration::from_secs(60);
-/// One megabit per second, the slowest line that a database is backed up over: a pack of 16 MiB then takes two minutes.
-const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
 /// The largest body that is sent in one request.
 pub const BODY_MAX_BYTES: usize = 64 << 20;
 
@@ -127,7 +126,7 @@ fn around_proxy(variable: impl Fn(&str) -> Option<String>) -> String {
 
 /// How long a request with a body of this length may take until its response begins.
 fn deadline(bytes: usize) -> Duration {
-    SILENCE + Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64)
+    SILENCE + Duration::from_secs(bytes as u64 / STORE_SLOWEST_BYTES_PER_SECOND)
 }
 
 impl HttpConnector for Connector {

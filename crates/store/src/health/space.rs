@@ -1,18 +1,13 @@
 //! Whether a store is full. The outcome of each write shows it, so no extra request is needed.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::backend::split::{StoreSelector, place};
-use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::objects::StoreError;
 
 /// After this long without another refusal, the store counts as having space again. Refused slices are sent again
 /// within seconds, so a store that is still full refuses more often.
@@ -27,9 +22,9 @@ struct Refused {
     bytes: usize,
 }
 
-/// Whether a store has space, as its writes have shown. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct Space(Arc<Mutex<BTreeMap<StoreSelector, Refused>>>);
+/// Whether a store has space, as its writes have shown.
+#[derive(Debug, Default)]
+pub struct Space(Mutex<BTreeMap<StoreSelector, Refused>>);
 
 impl Space {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<StoreSelector, Refused>> {
@@ -43,7 +38,8 @@ impl Space {
         lasting.map(|refused| refused.since.elapsed()).max()
     }
 
-    fn record<T>(&self, key: &str, bytes: usize, outcome: &Result<T, StoreError>) {
+    /// Records the outcome of a write of so many bytes.
+    pub fn record<T>(&self, key: &str, bytes: usize, outcome: &Result<T, StoreError>) {
         let (now, place) = (Instant::now(), place(key));
         let mut refused = self.lock();
         match (outcome, refused.get_mut(&place)) {
@@ -59,77 +55,6 @@ impl Space {
             (Ok(_), Some(known)) if bytes >= known.bytes => drop(refused.remove(&place)),
             _ => {}
         }
-    }
-}
-
-/// A store that records the outcome of its writes in a [`Space`].
-pub struct SpaceMonitor {
-    objects: Arc<dyn Objects>,
-    space: Space,
-}
-
-impl SpaceMonitor {
-    /// Wraps `objects`.
-    pub fn new(objects: Arc<dyn Objects>, space: Space) -> Self {
-        SpaceMonitor { objects, space }
-    }
-
-    fn created(&self, key: &str, size: usize, outcome: Result<Put, StoreError>) -> Result<Put, StoreError> {
-        // If the object existed already, nothing was written.
-        if !matches!(outcome, Ok(Put::Exists)) {
-            self.space.record(key, size, &outcome);
-        }
-        outcome
-    }
-}
-
-#[async_trait]
-impl Objects for SpaceMonitor {
-    async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.created(key, bytes.len(), self.objects.put_new(key, bytes).await)
-    }
-
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.created(key, bytes.len(), self.objects.put_new_uncached(key, bytes).await)
-    }
-
-    async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        let size = bytes.len();
-        let outcome = self.objects.put(key, bytes).await;
-        self.space.record(key, size, &outcome);
-        outcome
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.objects.get(key).await
-    }
-
-    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.objects.get_range(key, range).await
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.objects.list(prefix).await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        self.objects.delete(key).await
-    }
-
-    async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        self.objects.size(key).await
-    }
-
-    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
-        self.objects.make_durable(key).await
-    }
-
-    fn bills_requests(&self, key: &str) -> bool {
-        self.objects.bills_requests(key)
-    }
-
-    fn naming(&self) -> BlockNaming {
-        self.objects.naming()
     }
 }
 

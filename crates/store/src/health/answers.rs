@@ -1,0 +1,194 @@
+//! Whether a store answers. A request that hangs has not failed, so open requests count as well as errors.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_model::limits::{STORE_SILENT_S, STORE_SLOWEST_BYTES_PER_SECOND};
+use tokio::time::Instant;
+
+use crate::backend::split::{StoreSelector, place};
+
+/// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
+const RETRIED_WITHIN: Duration = Duration::from_secs(20);
+
+/// The kind of a request. Each needs a right of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// It reads an object, or its size.
+    Read,
+    /// It lists objects.
+    List,
+    /// It writes an object.
+    Write,
+}
+
+/// Requests that are judged together: a store may answer one kind only, and the oplog may have a store of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    place: StoreSelector,
+    kind: Kind,
+}
+
+#[derive(Debug)]
+struct Open {
+    lane: Lane,
+    /// When its bytes have been sent over the slowest line.
+    due: Instant,
+}
+
+/// Requests of one lane that failed one after the other.
+#[derive(Debug)]
+struct Failures {
+    since: Instant,
+    last: Instant,
+    error: Option<String>,
+}
+
+/// How a request ended.
+pub enum End {
+    /// The store gave an answer, even if that was "not found".
+    Answered,
+    /// It failed with this error.
+    Failed(String),
+    /// Its caller stopped waiting.
+    Abandoned,
+}
+
+/// The recent requests to the stores.
+#[derive(Debug, Default)]
+pub struct Answers {
+    begun: u64,
+    open: BTreeMap<u64, Open>,
+    answered: BTreeMap<Lane, Instant>,
+    failures: BTreeMap<Lane, Failures>,
+}
+
+impl Answers {
+    /// Records the begin of a request that moves so many bytes; returns its number.
+    pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64) -> u64 {
+        let lane = Lane {
+            place: place(key),
+            kind,
+        };
+        if self
+            .failures
+            .get(&lane)
+            .is_some_and(|failures| !self.go_on(lane, failures))
+        {
+            self.failures.remove(&lane);
+        }
+        let due = Instant::now() + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND);
+        self.begun += 1;
+        self.open.insert(self.begun, Open { lane, due });
+        self.begun
+    }
+
+    /// Records the end of a request.
+    pub fn end(&mut self, number: u64, end: End) {
+        let Some(open) = self.open.remove(&number) else { return };
+        let now = Instant::now();
+        let error = match end {
+            End::Answered => {
+                self.answered.insert(open.lane, now);
+                self.failures.remove(&open.lane);
+                return;
+            }
+            End::Failed(error) => Some(error),
+            End::Abandoned => None,
+        };
+        let since = self.unanswered_since(&open).min(now);
+        let failures = self.failures.entry(open.lane).or_insert(Failures {
+            since,
+            last: now,
+            error: None,
+        });
+        failures.last = now;
+        failures.error = error.or(failures.error.take());
+    }
+
+    /// For how long a store has given no answer, if that is [`STORE_SILENT_S`] or more, and its last error if it gave one.
+    pub fn silence(&self) -> Option<(Duration, Option<String>)> {
+        // One write that hangs holds up the oplog. A listing may take long while all is well.
+        let since = |open: &Open| {
+            if open.lane.kind == Kind::Write {
+                open.due
+            } else {
+                self.unanswered_since(open)
+            }
+        };
+        let hanging = self.open.values().map(|open| (since(open).elapsed(), None));
+        let failing = self
+            .failures
+            .iter()
+            .filter(|(lane, failures)| self.go_on(**lane, failures));
+        let failing = failing.map(|(_, failures)| (failures.since.elapsed(), failures.error.clone()));
+        let longest = hanging.chain(failing).max();
+        longest.filter(|(span, _)| span.as_secs() >= STORE_SILENT_S)
+    }
+
+    fn unanswered_since(&self, open: &Open) -> Instant {
+        self.answered.get(&open.lane).map_or(open.due, |at| open.due.max(*at))
+    }
+
+    fn go_on(&self, lane: Lane, failures: &Failures) -> bool {
+        failures.last.elapsed() < RETRIED_WITHIN || self.open.values().any(|open| open.lane == lane)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SLICE: &str = "rs/shop/rs0/oplog/1";
+
+    async fn after(seconds: u64, answers: &Answers) -> Option<(u64, Option<String>)> {
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        answers.silence().map(|(span, error)| (span.as_secs(), error))
+    }
+
+    fn request(answers: &mut Answers, kind: Kind, end: End) {
+        let number = answers.begin(SLICE, kind, 0);
+        answers.end(number, end);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_hangs_is_silence_whatever_else_succeeds() {
+        let mut answers = Answers::default();
+        let hanging = answers.begin(SLICE, Kind::Write, 100);
+        assert_eq!(after(29, &answers).await, None);
+        request(&mut answers, Kind::Write, End::Answered);
+        assert_eq!(after(1, &answers).await, Some((30, None)));
+        answers.end(hanging, End::Answered);
+        assert_eq!(after(0, &answers).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_write_and_a_long_listing_have_time() {
+        let mut answers = Answers::default();
+        answers.begin(SLICE, Kind::Write, 16 << 20);
+        answers.begin(SLICE, Kind::List, 0);
+        for _ in 0..15 {
+            assert_eq!(after(10, &answers).await, None);
+            request(&mut answers, Kind::List, End::Answered);
+        }
+        assert_eq!(after(10, &answers).await, Some((32, None)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_that_fail_again_and_again_are_silence_and_single_failures_are_not() {
+        let mut answers = Answers::default();
+        let denied = || End::Failed("denied".to_owned());
+        for _ in 0..3 {
+            request(&mut answers, Kind::Write, denied());
+            assert_eq!(after(60, &answers).await, None);
+        }
+        for end in [denied(), End::Abandoned, denied()] {
+            assert_eq!(after(10, &answers).await, None);
+            request(&mut answers, Kind::Write, end);
+            request(&mut answers, Kind::List, End::Answered);
+        }
+        assert_eq!(after(10, &answers).await, Some((30, Some("denied".to_owned()))));
+        request(&mut answers, Kind::Write, End::Answered);
+        assert_eq!(after(0, &answers).await, None);
+    }
+}

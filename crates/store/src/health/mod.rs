@@ -1,0 +1,178 @@
+//! The health of the stores, as the requests of this process show it. No extra request is needed.
+
+mod answers;
+mod space;
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::block_id::BlockNaming;
+use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use answers::{Answers, End, Kind};
+use space::Space;
+
+/// What keeps a store from taking backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreTrouble {
+    /// It has no space.
+    Full,
+    /// It does not answer, or only with this error.
+    Silent(Option<String>),
+    /// An fsync failed with this error.
+    NotDurable(String),
+}
+
+/// What the requests to the stores have shown.
+#[derive(Debug, Default)]
+pub struct StoreHealth {
+    space: Space,
+    answers: Mutex<Answers>,
+    failed_sync: OnceLock<(Instant, String)>,
+}
+
+impl StoreHealth {
+    /// The worst trouble, and for how long it has lasted.
+    pub fn trouble(&self) -> Option<(Duration, StoreTrouble)> {
+        let failed = self.failed_sync.get();
+        let failed = failed.map(|(at, error)| (at.elapsed(), StoreTrouble::NotDurable(error.clone())));
+        let silent = || {
+            self.answers
+                .lock()
+                .silence()
+                .map(|(span, error)| (span, StoreTrouble::Silent(error)))
+        };
+        let full = || self.space.full_for().map(|span| (span, StoreTrouble::Full));
+        failed.or_else(full).or_else(silent)
+    }
+
+    async fn watched<T>(
+        &self,
+        (key, kind, bytes): (&str, Kind, u64),
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let open = OpenRequest {
+            answers: &self.answers,
+            number: self.answers.lock().begin(key, kind, bytes),
+        };
+        let outcome = request.await;
+        self.record_failed_sync(&outcome);
+        let end = match &outcome {
+            Err(StoreError::Unavailable { detail, .. }) => End::Failed(detail.clone()),
+            _ => End::Answered,
+        };
+        self.answers.lock().end(open.number, end);
+        outcome
+    }
+
+    fn record_failed_sync<T>(&self, outcome: &Result<T, StoreError>) {
+        if let Err(StoreError::NotDurable { detail, .. }) = outcome {
+            self.failed_sync.get_or_init(|| (Instant::now(), detail.clone()));
+        }
+    }
+}
+
+/// Ends a request whose caller stops waiting.
+struct OpenRequest<'a> {
+    answers: &'a Mutex<Answers>,
+    number: u64,
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        self.answers.lock().end(self.number, End::Abandoned);
+    }
+}
+
+/// A store that records its requests in a [`StoreHealth`].
+pub struct Monitored {
+    /// The store.
+    pub objects: Arc<dyn Objects>,
+    /// Where the requests are recorded.
+    pub health: Arc<StoreHealth>,
+}
+
+impl Monitored {
+    async fn create(
+        &self,
+        key: &str,
+        size: usize,
+        request: impl Future<Output = Result<Put, StoreError>>,
+    ) -> Result<Put, StoreError> {
+        let outcome = self.health.watched((key, Kind::Write, size as u64), request).await;
+        // If the object existed already, nothing was written.
+        if !matches!(outcome, Ok(Put::Exists)) {
+            self.health.space.record(key, size, &outcome);
+        }
+        outcome
+    }
+}
+
+#[async_trait]
+impl Objects for Monitored {
+    async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.create(key, bytes.len(), self.objects.put_new(key, bytes)).await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.create(key, bytes.len(), self.objects.put_new_uncached(key, bytes))
+            .await
+    }
+
+    async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        let size = bytes.len();
+        let outcome = self
+            .health
+            .watched((key, Kind::Write, size as u64), self.objects.put(key, bytes))
+            .await;
+        self.health.space.record(key, size, &outcome);
+        outcome
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
+        self.health.watched((key, Kind::Read, 0), self.objects.get(key)).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let bytes = range.end.saturating_sub(range.start);
+        self.health
+            .watched((key, Kind::Read, bytes), self.objects.get_range(key, range))
+            .await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.health
+            .watched((prefix, Kind::List, 0), self.objects.list(prefix))
+            .await
+    }
+
+    /// A store that rejects deletions still takes backups.
+    async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        let outcome = self.objects.delete(key).await;
+        self.health.record_failed_sync(&outcome);
+        outcome
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.health.watched((key, Kind::Read, 0), self.objects.size(key)).await
+    }
+
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.health
+            .watched((key, Kind::Write, 0), self.objects.make_durable(key))
+            .await
+    }
+
+    fn bills_requests(&self, key: &str) -> bool {
+        self.objects.bills_requests(key)
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.objects.naming()
+    }
+}
