@@ -22,6 +22,7 @@ pub use base::channels as notify;
 pub use base::context::NodeContext;
 pub use base::machine::Machine;
 pub use base::outlines::Outlines;
+pub use base::readers::Readers;
 pub use base::settings::{self as disks, GroomRules, LossLimits, Tuning};
 pub use join as enrol;
 pub use node::rpc::PeerRequest;

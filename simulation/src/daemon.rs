@@ -112,6 +112,7 @@ impl Run {
             objects,
             node,
             outlines: Outlines::default(),
+            readers: Default::default(),
             tuning: Tuning {
                 memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
                     true => 1 << 40,

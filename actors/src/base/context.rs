@@ -7,6 +7,7 @@ use headwater_host::Host;
 use headwater_store::objects::Objects;
 
 use crate::base::outlines::Outlines;
+use crate::base::readers::Readers;
 use crate::base::settings::Tuning;
 
 /// The parts of a node that every replica set needs.
@@ -24,4 +25,6 @@ pub struct NodeContext {
     pub tuning: Tuning,
     /// The outlines that were made lately.
     pub outlines: Outlines,
+    /// The repositories of other owners that were read lately.
+    pub readers: Readers,
 }

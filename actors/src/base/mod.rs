@@ -9,6 +9,7 @@ pub mod error;
 pub mod machine;
 pub(crate) mod needs;
 pub mod outlines;
+pub mod readers;
 pub mod settings;
 pub mod source_guard;
 pub mod submit;

@@ -121,7 +121,13 @@ impl ReplicaSetContext {
     /// Opens the repository for reading, as it is now, whichever node owns it.
     pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
         let objects = encryption::objects_of(&ctx, id.deployment(), Purpose::Read).await?;
-        let repository = Repository::open_to_read(objects, &ctx.host, &id).await?;
+        let key = (
+            id.clone(),
+            encryption::key_of(&ctx, id.deployment()).map(|wrapped| wrapped.key),
+        );
+        let repository = ctx
+            .readers
+            .get_or(&ctx.host, key, || Repository::open_to_read(objects, &ctx.host, &id));
         Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, None)))
     }
 

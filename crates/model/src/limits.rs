@@ -115,6 +115,8 @@ pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 pub const STORE_SILENT_S: u64 = 30;
 /// Blocks in memory in a block cache.
 pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
+/// Replica sets of other owners whose pack indexes a daemon keeps between requests; each has a block cache too.
+pub const READERS_KEPT: usize = 16;
 /// The most layers of a head before it must be compacted.
 pub const STACK_MAX_LAYERS: usize = 8;
 /// The most slices or layers that are merged at once; for each, one block or one slice is in memory.

@@ -63,15 +63,11 @@ impl Repository {
         Ok(Self::with(objects, replica_set, blocks, Some(fence)))
     }
 
-    /// Opens the blocks for reading only, regardless of the epoch that is writing.
-    pub async fn open_to_read(
-        objects: Arc<dyn Objects>,
-        host: &Host,
-        replica_set: &ReplicaSetId,
-    ) -> Result<Repository, StoreError> {
-        let blocks =
-            PackStore::open_to_read(objects.clone(), host, &prefix(replica_set), PackSettings::default()).await?;
-        Ok(Self::with(objects, replica_set, blocks, None))
+    /// Opens the repository for reading only, regardless of the epoch that is writing. This makes no request; see
+    /// [`PackStore::read_on_demand`].
+    pub fn open_to_read(objects: Arc<dyn Objects>, host: &Host, replica_set: &ReplicaSetId) -> Repository {
+        let blocks = PackStore::read_on_demand(objects.clone(), host, &prefix(replica_set), PackSettings::default());
+        Self::with(objects, replica_set, blocks, None)
     }
 
     fn with(

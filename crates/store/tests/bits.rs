@@ -71,9 +71,8 @@ async fn filled() -> (MemoryObjects, Given) {
 /// What a check reports as wrong.
 async fn faults(objects: &MemoryObjects) -> Vec<String> {
     let (mut faults, host) = (Vec::new(), Host::real().unwrap());
-    let repository = Repository::open_to_read(Arc::new(objects.clone()), &host, &replica_set())
-        .await
-        .unwrap();
+    let repository = Repository::open_to_read(Arc::new(objects.clone()), &host, &replica_set());
+    repository.blocks().load_new_packs().await.unwrap();
     let blocks = repository.blocks();
     faults.extend(blocks.damaged_packs());
     faults.extend(blocks.read_stored().await.unwrap().unsound().keys().cloned());
@@ -109,9 +108,8 @@ async fn faults(objects: &MemoryObjects) -> Vec<String> {
 /// What readers get, without what they are refused.
 async fn given(objects: &MemoryObjects, wanted: &Given) -> Given {
     let (mut given, host) = (Given::default(), Host::real().unwrap());
-    let repository = Repository::open_to_read(Arc::new(objects.clone()), &host, &replica_set())
-        .await
-        .unwrap();
+    let repository = Repository::open_to_read(Arc::new(objects.clone()), &host, &replica_set());
+    repository.blocks().load_new_packs().await.unwrap();
     for id in wanted.blocks.keys() {
         if let Ok(raw) = repository.blocks().get(*id).await {
             given.blocks.insert(*id, raw);
@@ -181,9 +179,8 @@ async fn an_object_that_is_missing_is_noticed() {
         // Opened while the object existed, like the store of a running daemon.
         let mut contents = objects.contents();
         let lost = MemoryObjects::holding(contents.clone());
-        let repository = Repository::open_to_read(Arc::new(lost.clone()), &host, &replica_set())
-            .await
-            .unwrap();
+        let repository = Repository::open_to_read(Arc::new(lost.clone()), &host, &replica_set());
+        repository.blocks().load_new_packs().await.unwrap();
         let oplog = Arc::new(repository.oplog(INCARNATION).await.unwrap());
         contents.remove(&key);
         Objects::delete(&lost, &key).await.unwrap();
@@ -310,7 +307,8 @@ async fn a_block_that_is_stored_twice_is_read_from_the_intact_copy() {
     assert!(owner.blocks().repair(&plan).await.unwrap().is_empty());
     assert!(objects.contents().contains_key(&pack));
     let (store, host) = (Arc::new(objects.clone()), Host::real().unwrap());
-    let reader = Repository::open_to_read(store, &host, &replica_set()).await.unwrap();
+    let reader = Repository::open_to_read(store, &host, &replica_set());
+    reader.blocks().load_new_packs().await.unwrap();
     for (id, raw) in &wanted.blocks {
         assert_eq!(reader.blocks().get(*id).await.unwrap(), raw);
     }

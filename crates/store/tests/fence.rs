@@ -75,9 +75,8 @@ async fn a_stale_owner_cannot_come_back() {
 async fn a_reader_is_never_fenced_and_never_writes() {
     let (objects, ..) = overtaken().await;
     let host = Host::real().unwrap();
-    let reader = Repository::open_to_read(Arc::new(objects), &host, &replica_set())
-        .await
-        .unwrap();
+    let reader = Repository::open_to_read(Arc::new(objects), &host, &replica_set());
+    reader.blocks().load_new_packs().await.unwrap();
     assert_eq!(&reader.images(INCARNATION).get("a").await.unwrap()[..], b"image");
     assert!(matches!(
         reader.images(INCARNATION).put("b", b"image").await,

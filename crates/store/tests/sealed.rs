@@ -157,9 +157,8 @@ async fn nothing_but_names_and_lengths_is_seen_from_outside() {
         }
     }
     let host = Host::real().unwrap();
-    let again = Repository::open_to_read(behind(memory, 1), &host, &replica_set())
-        .await
-        .unwrap();
+    let again = Repository::open_to_read(behind(memory, 1), &host, &replica_set());
+    again.blocks().load_new_packs().await.unwrap();
     assert_eq!(
         again.images(INCARNATION).get("image").await.unwrap(),
         &b"a plaintext in an image"[..]

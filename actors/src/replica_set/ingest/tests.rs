@@ -52,6 +52,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
         objects: Arc::new(MemoryObjects::new()),
         node,
         outlines: Outlines::default(),
+        readers: Default::default(),
         tuning: Tuning::default(),
     };
     ReplicaSetContext::open(ctx, id, epoch).await.unwrap()

@@ -1,6 +1,7 @@
 //! Reading slices in order, several ahead; each is verified, and must follow the one before.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +19,10 @@ use crate::objects::StoreError;
 
 /// Compressed bytes that are read ahead; at least one slice is.
 const AHEAD_BYTES: u64 = 16 * limits::MIB as u64;
-const AHEAD_SLICES: usize = 8;
+const AHEAD_REQUESTS: usize = 8;
+/// Adjacent slices of a segment are read with one request. The first ones have this size, since a reader may want a single
+/// slice; it doubles with each answer, up to a size whose transfer takes longer than a bucket's latency.
+const RUN_BYTES: Range<u64> = 256 * 1024..4 * limits::MIB as u64;
 /// Slices may be merged while they are read; that happens every few seconds at most.
 const ATTEMPTS: usize = 8;
 
@@ -84,7 +88,18 @@ impl Step {
             None => keys::slice(folder, self.previous),
         }
     }
+
+    /// Whether `next` lies directly behind it in one segment.
+    fn adjoins(&self, next: &Step) -> bool {
+        match (&self.within, &next.within) {
+            (Some((key, part)), Some((other, behind))) => key == other && part.range().end == behind.range().start,
+            _ => false,
+        }
+    }
 }
+
+/// Adjacent slices with their stored bytes. Nothing follows an error.
+type Run = VecDeque<Result<(Step, Bytes), StoreError>>;
 
 /// Returns slices one by one. After the tip was reached, another call finds what was appended since.
 pub struct OplogReader {
@@ -93,9 +108,13 @@ pub struct OplogReader {
     position: Optime,
     checksum: Option<String>,
     planned: VecDeque<Step>,
-    ahead: FuturesOrdered<BoxFuture<'static, Result<OplogSlice, StoreError>>>,
-    /// Sizes of the slices in `ahead`.
+    ahead: FuturesOrdered<BoxFuture<'static, Run>>,
+    /// Sizes of the requests in `ahead`.
     sizes: VecDeque<u64>,
+    /// What is left of the last answer.
+    arrived: Run,
+    /// The most bytes of the next request; see [`RUN_BYTES`].
+    run_bytes: u64,
     /// The end of the last slice in `ahead`.
     started: Optime,
     skips: Skips,
@@ -113,6 +132,8 @@ impl OplogStore {
             planned: VecDeque::new(),
             ahead: FuturesOrdered::new(),
             sizes: VecDeque::new(),
+            arrived: Run::new(),
+            run_bytes: RUN_BYTES.start,
             started: after,
             skips: Skips::default(),
         }
@@ -223,13 +244,56 @@ impl OplogStore {
     }
 
     pub(super) async fn fetch(self: Arc<Self>, step: Step) -> Result<OplogSlice, StoreError> {
-        let opened = match &step.within {
-            None => self.open_slice(step.previous).await?,
-            Some((key, part)) => {
-                let bytes = self.objects.get_range(key, part.range()).await?;
-                self.verify_slice(key, part.previous, bytes)?
+        let bytes = self.stored(&step).await?;
+        self.decode(&step, bytes)
+    }
+
+    async fn stored(&self, step: &Step) -> Result<Bytes, StoreError> {
+        match &step.within {
+            None => self.objects.get(&step.key(&self.folder)).await,
+            Some((key, part)) => self.objects.get_range(key, part.range()).await,
+        }
+    }
+
+    /// Reads adjacent slices with one request. If that meets damage, it reads them one by one, so that those before the
+    /// damage are not lost.
+    async fn fetch_run(self: Arc<Self>, steps: Vec<Step>) -> Run {
+        if let [
+            Step {
+                within: Some((key, first)),
+                ..
+            },
+            _,
+            ..,
+        ] = &steps[..]
+        {
+            let start = first.range().start;
+            let size: u64 = steps.iter().map(|step| step.size).sum();
+            match self.objects.get_range(key, start..start + size).await {
+                Ok(mut all) => {
+                    let part = |step: Step| {
+                        let bytes = all.split_to(all.len().min(step.size as usize));
+                        Ok((step, bytes))
+                    };
+                    return steps.into_iter().map(part).collect();
+                }
+                Err(StoreError::Damaged { .. }) => {}
+                Err(error) => return Run::from([Err(error)]),
             }
-        };
+        }
+        let mut run = Run::new();
+        for step in steps {
+            let stored = self.stored(&step).await;
+            run.push_back(stored.map(|bytes| (step, bytes)));
+            if run.back().is_some_and(Result::is_err) {
+                break;
+            }
+        }
+        run
+    }
+
+    fn decode(&self, step: &Step, bytes: Bytes) -> Result<OplogSlice, StoreError> {
+        let opened = self.verify_slice(&step.key(&self.folder), step.previous, bytes)?;
         if opened.header.last != step.last {
             let (last, due) = (opened.header.last, step.last);
             return Err(self.broken(
@@ -269,6 +333,7 @@ impl OplogReader {
             self.planned.clear();
             self.ahead = FuturesOrdered::new();
             self.sizes.clear();
+            self.arrived.clear();
             self.started = self.position;
             let StoreError::NotFound(key) = error else {
                 return Err(error);
@@ -287,12 +352,16 @@ impl OplogReader {
     }
 
     async fn step(&mut self) -> Result<Option<OplogSlice>, StoreError> {
-        self.read_ahead().await?;
-        let Some(slice) = self.ahead.next().await else {
+        if self.arrived.is_empty() {
+            self.read_ahead().await?;
+            self.arrived = self.ahead.next().await.unwrap_or_default();
+            self.sizes.pop_front();
+            self.run_bytes = RUN_BYTES.end.min(2 * self.run_bytes);
+        }
+        let Some((step, bytes)) = self.arrived.pop_front().transpose()? else {
             return Ok(None);
         };
-        self.sizes.pop_front();
-        let slice = slice?;
+        let slice = self.store.decode(&step, bytes)?;
         let follows_last = self.skips.continues_after(self.position) == self.position;
         if follows_last
             && self
@@ -309,7 +378,7 @@ impl OplogReader {
 
     /// Starts reads until enough of them are running.
     async fn read_ahead(&mut self) -> Result<(), StoreError> {
-        while self.sizes.len() < AHEAD_SLICES && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
+        while self.sizes.len() < AHEAD_REQUESTS && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
             self.started = self.skips.continues_after(self.started);
             self.planned
                 .drain(..self.planned.partition_point(|step| step.last <= self.started));
@@ -321,11 +390,28 @@ impl OplogReader {
                     Err(error) => return Err(error),
                 }
             }
-            let Some(step) = self.planned.pop_front() else { break };
-            self.started = step.last;
-            self.sizes.push_back(step.size);
-            self.ahead.push_back(self.store.clone().fetch(step).boxed());
+            let run = self.next_run();
+            let Some(last) = run.last() else { break };
+            self.started = last.last;
+            self.sizes.push_back(run.iter().map(|step| step.size).sum());
+            self.ahead.push_back(self.store.clone().fetch_run(run).boxed());
         }
         Ok(())
+    }
+
+    /// Takes the planned slices that one request reads.
+    fn next_run(&mut self) -> Vec<Step> {
+        let (mut run, mut bytes) = (Vec::<Step>::new(), 0);
+        while let Some(next) = self.planned.front() {
+            bytes += next.size;
+            let joins = |last: &Step| {
+                bytes <= self.run_bytes && last.adjoins(next) && self.skips.continues_after(last.last) == last.last
+            };
+            if !run.last().is_none_or(joins) {
+                break;
+            }
+            run.extend(self.planned.pop_front());
+        }
+        run
     }
 }

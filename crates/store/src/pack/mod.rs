@@ -110,6 +110,8 @@ pub struct PackStore {
     /// Writes of closed packs. Locked while finished ones are collected or failed ones are retried, so that no pack is
     /// written twice at once.
     in_flight: tokio::sync::Mutex<FuturesUnordered<Task<()>>>,
+    /// Locked while a reader reads indexes, so that several requests do not read the same ones.
+    loading: tokio::sync::Mutex<()>,
 }
 
 impl PackStore {
@@ -151,14 +153,37 @@ impl PackStore {
         Self::open_as(objects, host, prefix, (None, None), &BTreeSet::new(), settings).await
     }
 
+    /// Like [`PackStore::open_to_read`], but no index is read before a block is, or before [`PackStore::load_new_packs`].
+    pub fn read_on_demand(
+        objects: Arc<dyn Objects>,
+        host: &Host,
+        prefix: &str,
+        settings: PackSettings,
+    ) -> Arc<PackStore> {
+        Self::unread(objects, host, prefix, (None, None), &BTreeSet::new(), settings)
+    }
+
     async fn open_as(
+        objects: Arc<dyn Objects>,
+        host: &Host,
+        prefix: &str,
+        writer: (Option<Epoch>, Option<Arc<Fence>>),
+        condemned: &BTreeSet<String>,
+        settings: PackSettings,
+    ) -> Result<Arc<PackStore>, StoreError> {
+        let store = Self::unread(objects, host, prefix, writer, condemned, settings);
+        open::load(&store.inner).await?;
+        Ok(store)
+    }
+
+    fn unread(
         objects: Arc<dyn Objects>,
         host: &Host,
         prefix: &str,
         (epoch, fence): (Option<Epoch>, Option<Arc<Fence>>),
         condemned: &BTreeSet<String>,
         settings: PackSettings,
-    ) -> Result<Arc<PackStore>, StoreError> {
+    ) -> Arc<PackStore> {
         let inner = Arc::new(Inner {
             naming: objects.naming(),
             objects,
@@ -168,18 +193,40 @@ impl PackStore {
             state: Mutex::new(State::without(condemned)),
             cache: Mutex::new(BlockCache::new(settings.cache_bytes)),
         });
-        open::load(&inner).await?;
-        Ok(Arc::new(PackStore {
+        Arc::new(PackStore {
             inner,
             host: host.clone(),
             settings,
             in_flight: tokio::sync::Mutex::default(),
-        }))
+            loading: tokio::sync::Mutex::default(),
+        })
     }
 
-    /// Reads all indexes again: a reader did not find a block where its index says, because packs were groomed or
-    /// written since.
+    /// Reads the indexes of the packs that a reader does not know yet. A writer's index is always up to date.
+    pub async fn load_new_packs(&self) -> Result<(), StoreError> {
+        if self.inner.epoch.is_some() {
+            return Ok(());
+        }
+        let _one_at_a_time = self.loading.lock().await;
+        open::load(&self.inner).await
+    }
+
+    /// Reads a block that is not where a reader's index says: another process wrote it, or a groom moved it.
+    async fn read_moved(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        self.load_new_packs().await?;
+        match verify::read(&self.inner, id).await {
+            // Its pack is gone. An older pack may have another copy, which the index has forgotten.
+            Err(StoreError::NotFound(_)) if self.contains(id) => {
+                self.reload_indexes().await?;
+                verify::read(&self.inner, id).await
+            }
+            read => read,
+        }
+    }
+
+    /// Reads all indexes again, and so forgets the packs that are gone.
     async fn reload_indexes(&self) -> Result<(), StoreError> {
+        let _one_at_a_time = self.loading.lock().await;
         let fresh = Arc::new(Inner {
             objects: self.inner.objects.clone(),
             naming: self.inner.naming.clone(),
@@ -323,12 +370,7 @@ impl Blocks for PackStore {
             return Ok(raw);
         }
         let raw = match verify::read(&self.inner, id).await {
-            // A groom moved the block, or another process wrote it: read the indexes once more. A writer's own index is
-            // always up to date.
-            Err(StoreError::NotFound(_)) if self.inner.epoch.is_none() => {
-                self.reload_indexes().await?;
-                verify::read(&self.inner, id).await?
-            }
+            Err(StoreError::NotFound(_)) if self.inner.epoch.is_none() => self.read_moved(id).await?,
             Err(StoreError::Damaged { key, detail }) => match self.read_from_other_pack(id, &key).await? {
                 Some(raw) => raw,
                 None => return Err(StoreError::Damaged { key, detail }),

@@ -15,7 +15,7 @@ use headwater_model::BlockId;
 use super::state::BlockState;
 use super::{PackStore, format, open};
 use crate::blocks::Blocks;
-use crate::objects::StoreError;
+use crate::objects::{ObjectMeta, StoreError};
 
 /// Where the blocks of a damaged pack can be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl PackStore {
             }
         }
         if !plan.lost.is_empty() {
-            self.find_duplicates(&mut plan).await?;
+            self.find_duplicates(&mut plan, self.packs().await?).await?;
         }
         Ok(plan)
     }
@@ -96,7 +96,9 @@ impl PackStore {
             lost: BTreeSet::from([id]),
             ..RepairPlan::default()
         };
-        self.find_duplicates(&mut plan).await?;
+        let mut others = self.packs().await?;
+        others.retain(|other| self.inner.state().may_have_copies(&other.key));
+        self.find_duplicates(&mut plan, others).await?;
         let Some((key, range)) = plan.elsewhere.remove(&id) else {
             return Ok(None);
         };
@@ -104,10 +106,10 @@ impl PackStore {
         Ok(stored.and_then(|stored| format::unpack_block(&self.inner.naming, id, &stored).ok()))
     }
 
-    /// Looks for the lost blocks of a plan in all other packs: an interrupted groom leaves blocks that are stored
+    /// Looks for the lost blocks of a plan in other packs: an interrupted groom leaves blocks that are stored
     /// twice.
-    async fn find_duplicates(&self, plan: &mut RepairPlan) -> Result<(), StoreError> {
-        for other in self.packs().await?.into_iter().filter(|other| other.key != plan.pack) {
+    async fn find_duplicates(&self, plan: &mut RepairPlan, packs: Vec<ObjectMeta>) -> Result<(), StoreError> {
+        for other in packs.into_iter().filter(|other| other.key != plan.pack) {
             let (key, Some(entries)) = open::read_index(&self.inner, other).await? else {
                 continue;
             };

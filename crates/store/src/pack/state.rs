@@ -51,6 +51,8 @@ pub struct State {
     pub(super) live_blocks: Option<LiveBlocks>,
     /// Lengths of `packs`, in the same order.
     sizes: Vec<u64>,
+    /// The packs with a block that the table locates in another pack, or nowhere.
+    superseded: BTreeSet<String>,
     /// Blocks of which no intact copy was found. If one of them is put again, it is stored again.
     pub(super) lost: BTreeSet<BlockId>,
     /// Damaged blocks that reads came across, with their packs.
@@ -109,6 +111,7 @@ impl State {
     pub(super) fn forget(&mut self, key: &str) {
         self.known.remove(key);
         self.damaged.remove(key);
+        self.superseded.remove(key);
         self.condemned.remove(key);
     }
 
@@ -249,13 +252,28 @@ impl State {
             } else if let Some(row) = self.table.number(&entry.id) {
                 // Stored again by a groom, by a repair, or by a writer that still had a lost block. The new copy was
                 // verified, while the old one will be deleted or is damaged.
+                self.supersede(&entry.id);
                 self.table.place(row, location);
             }
         }
     }
 
+    /// Records that the table is about to forget this copy of a block.
+    fn supersede(&mut self, id: &BlockId) {
+        let pack = self.table.get(id).and_then(|at| self.packs.get(at.pack as usize));
+        if let Some(pack) = pack.filter(|pack| !self.superseded.contains(*pack)) {
+            self.superseded.insert(pack.clone());
+        }
+    }
+
+    /// Whether a pack may have a copy of a block that the table locates elsewhere.
+    pub(super) fn may_have_copies(&self, key: &str) -> bool {
+        !self.known.contains(key) || self.superseded.contains(key)
+    }
+
     /// Forgets where a block is stored.
     pub(super) fn unlink(&mut self, id: &BlockId) {
+        self.supersede(id);
         if let Some(row) = self.table.number(id) {
             self.table.unlink(row);
         }

@@ -1,0 +1,42 @@
+//! The repositories that a node reads without owning them. They are kept between requests, since each has read the index of
+//! every pack.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_host::Host;
+use headwater_model::{DataKeyId, ReplicaSetId, limits};
+use headwater_store::repository::Repository;
+use parking_lot::Mutex;
+
+/// How long a repository is kept after it was opened. Its index only grows, so it is not kept longer for being used.
+const KEPT_FOR: Duration = Duration::from_secs(900);
+
+/// A deployment that is removed and added again has another data key.
+type Key = (ReplicaSetId, Option<DataKeyId>);
+
+/// The repositories, the oldest first. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Readers(Arc<Mutex<VecDeque<(Key, Repository)>>>);
+
+impl Readers {
+    /// The repository that was kept, or a new one.
+    pub(crate) fn get_or(&self, host: &Host, key: Key, open: impl FnOnce() -> Repository) -> Repository {
+        let mut kept = self.0.lock();
+        if let Some((_, repository)) = kept.iter().find(|(of, _)| *of == key) {
+            return repository.clone();
+        }
+        let repository = open();
+        kept.push_back((key.clone(), repository.clone()));
+        if kept.len() > limits::READERS_KEPT {
+            kept.pop_front();
+        }
+        let all = self.0.clone();
+        drop(host.spawn(async move {
+            tokio::time::sleep(KEPT_FOR).await;
+            all.lock().retain(|(of, _)| *of != key);
+        }));
+        repository
+    }
+}
