@@ -659,6 +659,9 @@ impl Command {
         match self {
             // Every node can read it by the time it is planned.
             Command::RaiseLevel { .. } => Level::FIRST,
+            Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
+                Level::THIRD
+            }
             _ => Level::SECOND,
         }
     }

@@ -101,7 +101,7 @@ impl Control {
     fn check_level(&self, command: &Command) -> Result<(), ControlError> {
         match levels::allows(&self.state(), command) {
             true => Ok(()),
-            false => Err(ControlError::TooNew),
+            false => Err(ControlError::TooNew(command.level())),
         }
     }
 

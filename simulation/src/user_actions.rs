@@ -225,10 +225,11 @@ pub fn choose(world: &World, timeline: &Timeline, rng: &mut StdRng) -> Option<(R
         let chosen = complete[rng.gen_range(0..complete.len())];
         return Some((chosen.replica_set.clone(), At::Snapshot(chosen.id.clone())));
     }
-    if timeline.ranges.is_empty() {
+    let whole: Vec<_> = timeline.ranges.iter().filter(|range| !range.damaged).collect();
+    if whole.is_empty() {
         return None;
     }
-    let TimelineRange { replica_set, range, .. } = &timeline.ranges[rng.gen_range(0..timeline.ranges.len())];
+    let TimelineRange { replica_set, range, .. } = whole[rng.gen_range(0..whole.len())];
     let sets = world.parts.sets();
     let (_, source) = sets.iter().find(|(id, _)| id == replica_set)?;
     let source = set::lock(source);

@@ -353,8 +353,9 @@ fn damage_text(damage: &[DamageView]) -> String {
             true => "no snapshot".to_owned(),
             false => concerned.join(", "),
         };
+        let ranges: String = damage.ranges.iter().map(|range| format!("  lost: {range}\n")).collect();
         format!(
-            "damage: {} ({}), found {}: {}; affects {concerned}\n",
+            "damage: {} ({}), found {}: {}; affects {concerned}\n{ranges}",
             damage.object, damage.kind, damage.found, damage.detail
         )
     });

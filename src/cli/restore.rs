@@ -96,6 +96,9 @@ pub struct Restore {
     /// Accept a target that runs an older version of MongoDB than the source; time series cannot be restored there
     #[arg(long, conflicts_with_all = ["to_cluster", "to_cluster_file", "to_dir", "to_archive"])]
     allow_older_target: bool,
+    /// Leave out the ranges of documents that a damaged backup has lost, list them, and end with exit code 12
+    #[arg(long)]
+    skip_damaged: bool,
     /// Show what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -257,6 +260,7 @@ impl Restore {
             no_expiry: self.no_expiry,
             drop: self.drop,
             allow_older_target: self.allow_older_target,
+            skip_damaged: self.skip_damaged,
         }
     }
 
@@ -325,6 +329,7 @@ impl Restore {
             ("accounts", &plan.accounts),
             ("expires", &plan.expiring),
             ("drops", &plan.dropped),
+            ("leaves out", &plan.lost),
             ("note", &plan.remarks),
             ("unchecked", &plan.unchecked),
         ];
@@ -365,20 +370,18 @@ impl Restore {
                 self.chosen()
             ),
         };
-        let missing = match done.left_out.as_slice() {
-            [] => "the target refused nothing".to_owned(),
-            parts => {
+        let missing = match (done.left_out.as_slice(), self.destination()) {
+            ([], Destination::Archive) => String::new(),
+            ([], _) => "; the target refused nothing".to_owned(),
+            _ if self.skip_damaged => ", but for what is left out above".to_owned(),
+            (parts, _) => {
                 let names: Vec<String> = parts
                     .iter()
                     .filter_map(|part| part.split(": ").next())
                     .map(str::to_owned)
                     .collect();
-                format!("the target refused {}", few(&names))
+                format!("; the target refused {}", few(&names))
             }
-        };
-        let missing = match self.destination() {
-            Destination::Archive => String::new(),
-            _ => format!("; {missing}"),
         };
         let instant = restore_point::position_here(done.plan.at);
         let to = self.to(&done.plan.to);
@@ -440,12 +443,13 @@ fn few(names: &[String]) -> String {
     }
 }
 
-/// Fails with an exit code of its own if the target refused a part.
+/// Fails with an exit code of its own if a part is left out.
 pub fn complete(done: &RestoreView) -> Outcome {
     match done.left_out.len() {
         0 => Ok(()),
         parts => {
-            let what = format!("restored all but {parts} of its parts, which the target refused");
+            let what =
+                format!("restored all but {parts} of its parts, which the target refused or the backup has lost");
             let failure = Failure::new(Exit::Incomplete, format!("restore {} {what}", done.id));
             Err(failure.help("what is missing is named above; everything else is at the target and can be used"))
         }

@@ -73,6 +73,7 @@ fn text(timeline: &TimelineView) -> String {
             true => format!("{}, incarnation {}", range.replica_set, range.incarnation),
             false => range.replica_set.to_string(),
         };
+        let set = if range.damaged { format!("{set} (damaged)") } else { set };
         vec![
             set,
             restore_point::position(range.range.from),
@@ -86,6 +87,10 @@ fn text(timeline: &TimelineView) -> String {
     for range in &timeline.whole_cluster {
         let (from, to) = (restore_point::position(range.from), restore_point::position(range.to));
         ranges.push_str(&format!("\nthe whole cluster: any point in time from {from} to {to}"));
+    }
+    if timeline.ranges.iter().any(|range| range.damaged) {
+        ranges
+            .push_str("\ndamaged: some documents are lost, see `headwater verify status`; all others can be restored");
     }
     format!("{ranges}\n\n{}", snapshot::list_text(&timeline.snapshots))
 }

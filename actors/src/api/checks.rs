@@ -260,6 +260,7 @@ fn damage_view(object: &str, damage: &Damage) -> DamageView {
         blocks: damage.blocks,
         snapshots: damage.snapshots.iter().cloned().collect(),
         head: damage.head,
+        ranges: damage.ranges.clone(),
     }
 }
 

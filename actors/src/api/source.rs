@@ -41,7 +41,10 @@ impl Backup {
             .get(name)
             .ok_or_else(|| not_found("deployment", name))?;
         if state.level < Level::SECOND {
-            return Err(Refusal::new(RefusalKind::Conflict, ControlError::TooNew.to_string()));
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                ControlError::TooNew(Level::SECOND).to_string(),
+            ));
         }
         let (order, sets) = self.trial(name, known, &uri).await?;
         let stored = sets.last().filter(|_| known.sharding.is_none());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
-use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, EncryptionView, Position, Range, SnapshotView, Status, Timeline, TimelineRange,
 };
@@ -84,18 +84,24 @@ impl Backup {
         // Read before the state from which the ranges are made, so that every listed snapshot is in a range.
         let mut snapshots = self.snapshot_views(name);
         let state = self.node.ctx.control.state();
-        let mut ranges = Vec::new();
+        let (mut ranges, mut joined) = (Vec::new(), Vec::new());
         for id in self.sets_of(name) {
             let set = self.to_read(&id).await?;
             let (_, record) = set.record()?;
             for incarnation in (1..=record.incarnation.0).map(Incarnation) {
-                let oplog_range = oplog_range(&set, &state, incarnation).await?;
-                for range in restorable(&state, &id, &record, incarnation, oplog_range) {
-                    ranges.push(TimelineRange {
-                        replica_set: id.clone(),
-                        incarnation,
-                        range,
-                    });
+                let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
+                let all = bases(&state, &id, &record);
+                let whole = all.iter().filter(|base| !base.is_damaged).cloned().collect();
+                let whole = offered(whole, incarnation, &oplog);
+                let view = |(range, damaged)| TimelineRange {
+                    replica_set: id.clone(),
+                    incarnation,
+                    range,
+                    damaged,
+                };
+                for range in offered(all, incarnation, &oplog) {
+                    joined.push(view((range, false)));
+                    ranges.extend(by_damage(range, &whole).into_iter().map(view));
                 }
             }
         }
@@ -104,7 +110,7 @@ impl Backup {
             let of = view.members.first().unwrap_or(&view.replica_set);
             !view.complete || state.snapshots.contains_key(&(of.clone(), view.id.clone()))
         });
-        let whole_cluster = sharding::whole_cluster(&state, name, &ranges);
+        let whole_cluster = sharding::whole_cluster(&state, name, &joined);
         Ok(Timeline {
             ranges,
             snapshots,
@@ -155,6 +161,26 @@ fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[Conti
         .collect()
 }
 
+/// Splits a range into the parts that lie in one of the sorted `whole` ones, and the others, which come with `true`.
+fn by_damage(range: Range, whole: &[Range]) -> Vec<(Range, bool)> {
+    let part = |from: u64, to: u64| Range {
+        from: Ts(from).into(),
+        to: Ts(to).into(),
+    };
+    let (mut next, last) = (Ts::from(range.from).0, Ts::from(range.to).0);
+    let mut parts = Vec::new();
+    for within in whole {
+        let (from, to) = (Ts::from(within.from).0.max(next), Ts::from(within.to).0.min(last));
+        if from <= to {
+            parts.extend((next < from).then(|| (part(next, from - 1), true)));
+            parts.push((part(from, to), false));
+            next = to + 1;
+        }
+    }
+    parts.extend((next <= last).then(|| (part(next, last), true)));
+    parts
+}
+
 fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &Snapshot) -> SnapshotView {
     let image = snapshot.image.as_ref();
     SnapshotView {
@@ -187,7 +213,7 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
 
 #[cfg(test)]
 mod tests {
-    use headwater_model::{Optime, Ts};
+    use headwater_model::Optime;
 
     use super::*;
 
@@ -203,7 +229,22 @@ mod tests {
             at: at(n),
             documents: 0,
             bytes: 0,
+            is_damaged: false,
         }
+    }
+
+    #[test]
+    fn a_range_is_damaged_where_no_whole_image_leads() {
+        let range = |from: u64, to: u64| Range {
+            from: Ts(from).into(),
+            to: Ts(to).into(),
+        };
+        assert_eq!(by_damage(range(10, 40), &[range(10, 40)]), [(range(10, 40), false)]);
+        assert_eq!(by_damage(range(10, 40), &[range(1, 5)]), [(range(10, 40), true)]);
+        assert_eq!(
+            by_damage(range(10, 40), &[range(20, 30)]),
+            [(range(10, 19), true), (range(20, 30), false), (range(31, 40), true)]
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use headwater_head::LostRange;
 use headwater_model::{Incarnation, ReplicaSetId, Ts};
 use headwater_restore::source::Source;
 use parking_lot::Mutex;
@@ -23,6 +24,8 @@ pub struct Outline {
     pub source: Arc<dyn Source>,
     /// The version of the source's servers.
     pub version: String,
+    /// The documents that known damage has cost the instant.
+    pub lost: Vec<LostRange>,
 }
 
 /// Identifies an outline. An image and the oplog after it give the same outline every time.
@@ -33,6 +36,8 @@ pub struct Key {
     pub image: String,
     pub until: Ts,
     pub as_it_is: bool,
+    /// How many blocks of the replica set are known to be lost, if the image needs one.
+    pub lost_blocks: Option<u64>,
 }
 
 impl Outlines {

@@ -24,7 +24,7 @@ fn accepted(response: Response) -> Result<Response, Refusal> {
 
 fn refusal_of(error: &ControlError) -> Refusal {
     let kind = match error {
-        ControlError::TooNew => RefusalKind::Conflict,
+        ControlError::TooNew(_) => RefusalKind::Conflict,
         _ => RefusalKind::Unavailable,
     };
     Refusal::new(kind, error.to_string())

@@ -106,6 +106,8 @@ fn sample() -> Catalog {
                     snapshots: [SnapshotId::new("one").unwrap()].into(),
                     head: true,
                     oplog: Some((Incarnation(1), image().at, image().at)),
+                    ranges: Vec::new(),
+                    unreadable: Default::default(),
                 },
             },
         ],

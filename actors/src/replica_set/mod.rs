@@ -9,6 +9,7 @@ pub mod holds;
 pub mod image_requests;
 pub(crate) mod ingest;
 pub mod live_status;
+pub mod lost_blocks;
 pub mod scratch;
 pub mod standing;
 mod storage;
@@ -17,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::integrity::DamageKind;
 use headwater_cluster::{ImageRef, ReplicaSet, State};
 use headwater_model::{Epoch, Incarnation, ReplicaSetId};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -111,7 +111,7 @@ impl ReplicaSetContext {
         let repository = Repository::open_without(objects, &ctx.host, &id, epoch, &condemned, settings).await?;
         let integrity = state.integrity_of(&id);
         for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
-            if matches!(damage.kind, DamageKind::Blocks | DamageKind::PackIndex) {
+            if damage.kind.is_of_blocks() {
                 repository.blocks().load_lost_blocks(object).await?;
             }
         }

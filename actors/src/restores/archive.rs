@@ -9,6 +9,7 @@ use headwater_cluster::restores::{end_time, kept_remarks};
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
 use super::kept::stored_request;
@@ -44,7 +45,9 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     let (writer, stream) = pipe(ARCHIVE_CHUNKS);
     let (set, restore) = (set.clone(), restore.clone());
     set.ctx.host.clone().spawn(async move {
-        let (outcome, to_interrupt) = match write_archive(&set, id, &restore, &kept.request, &writer).await {
+        let skipped = Skipped::default();
+        let written = write_archive(&set, id, &restore, (&kept.request, &skipped), &writer).await;
+        let (outcome, to_interrupt) = match written {
             Ok(remarks) => (writer.finish().await.map(|()| remarks).map_err(reader_closed), None),
             Err(refused) => (Err(refused), Some(writer)),
         };
@@ -52,12 +55,17 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
             Ok(_) => (State::Finished, "finished", None),
             Err(refused) => (State::Failed, "documents", Some(refused.message.clone())),
         };
-        let (_, remarks) = kept_remarks(&[], outcome.as_deref().unwrap_or_default());
+        let lost = skipped.lines();
+        for line in &lost {
+            tracing::warn!(restore = id, "{line}");
+        }
+        let (left_out, remarks) = kept_remarks(&lost, outcome.as_deref().unwrap_or_default());
         let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
         let reported = record_end(&set, id, |progress| {
             progress.ended_ms = ended_ms;
             (progress.state, progress.step, progress.error) = (state, step.to_owned(), error.clone());
             progress.remarks.clone_from(&remarks);
+            progress.left_out.clone_from(&left_out);
         });
         if let Err(refused) = reported.await {
             tracing::warn!(restore = id, error = %refused.message, "the end of an archive could not be recorded");
@@ -76,10 +84,10 @@ async fn write_archive(
     set: &Arc<ReplicaSetContext>,
     id: u64,
     restore: &Restore,
-    request: &RestoreRequest,
+    (request, skipped): (&RestoreRequest, &Skipped),
     out: &ArchiveWriter,
 ) -> Result<Vec<String>, Refusal> {
-    let (source, version) = source_of(set, id, restore).await?;
+    let (source, version) = source_of(set, id, restore, skipped).await?;
     let chosen = chosen(&*source, request).await?;
     let remarks = chosen.remarks.clone();
     let mut chunks = std::pin::pin!(headwater_restore::dump::archive(source, chosen, &version));

@@ -1,29 +1,34 @@
 //! What a restore can start from: images, and stretches of oplog without a gap.
 
+use headwater_cluster::integrity::Soundness;
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
-use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::{Base, ContiguousRange};
 use headwater_store::objects::StoreError;
 
 use crate::replica_set::ReplicaSetContext;
 
-/// The images that a restore may begin with, of all incarnations, oldest first.
+/// The images that a restore may begin with, of all incarnations, oldest first. Those that lack some documents are
+/// among them.
 pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> Vec<Base> {
-    let snapshots = state
-        .snapshots_of(set)
-        .filter(|((id, snapshot), _)| state.damage_of(id, snapshot).is_none());
-    let mut bases: Vec<Base> = snapshots
-        .filter_map(|((_, id), snapshot)| Some(base_of(id, snapshot, snapshot.image.as_ref()?)))
-        .chain(
-            record
-                .recovery_image
-                .iter()
-                .filter(|_| record.phase == headwater_model::Phase::Complete)
-                .filter(|_| state.damage_of_head(set).is_none())
-                .map(|image| base(None, image)),
-        )
-        .collect();
+    let snapshots = state.snapshots_of(set).filter_map(|((_, id), snapshot)| {
+        let image = snapshot.image.as_ref()?;
+        Some((base_of(id, snapshot, image), image))
+    });
+    let recovery_image = record.recovery_image.iter().filter(|_| record.phase == Phase::Complete);
+    let all = snapshots.chain(recovery_image.map(|image| (base(None, image), image)));
+    let usable = all.filter_map(
+        |(base, image)| match state.soundness(set, base.snapshot.as_ref(), image) {
+            Soundness::Whole => Some(base),
+            Soundness::Partial => Some(Base {
+                is_damaged: true,
+                ..base
+            }),
+            Soundness::Unusable => None,
+        },
+    );
+    let mut bases: Vec<Base> = usable.collect();
     bases.sort_by_key(|base| (base.incarnation, base.at));
     bases
 }
@@ -58,6 +63,7 @@ fn base(snapshot: Option<SnapshotId>, image: &ImageRef) -> Base {
         at: image.at,
         documents: image.documents,
         bytes: image.logical_bytes,
+        is_damaged: false,
     }
 }
 

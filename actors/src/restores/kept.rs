@@ -43,6 +43,7 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
         &mut view.accounts,
         &mut view.expiring,
         &mut view.remarks,
+        &mut view.lost,
         &mut view.unchecked,
     ] {
         *list = few(list);
@@ -98,6 +99,7 @@ mod tests {
             accounts: vec!["user shop.app".to_owned(); 1000],
             expiring: Vec::new(),
             remarks: Vec::new(),
+            lost: Vec::new(),
             dropped: Vec::new(),
             unreachable: None,
             unchecked: Vec::new(),

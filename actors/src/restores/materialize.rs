@@ -100,7 +100,15 @@ async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, Refusal> {
 
 fn materialize_refusal(fault: MaterializeFault) -> Refusal {
     match fault {
-        MaterializeFault::Oplog(e) | MaterializeFault::Head(HeadError::Store(e)) => e.into(),
+        MaterializeFault::Oplog(e) => e.into(),
+        MaterializeFault::Head(e) => head_refusal(e),
         other => Refusal::new(RefusalKind::Internal, other.to_string()),
+    }
+}
+
+pub(super) fn head_refusal(error: HeadError) -> Refusal {
+    match error {
+        HeadError::Store(e) => e.into(),
+        other => Refusal::internal(other),
     }
 }

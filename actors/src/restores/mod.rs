@@ -8,10 +8,12 @@
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
 //! - [`mod@target`]: checks the target server before the restore.
 //! - [`mod@outlines`]: names, definitions and counts at an instant, cached for a while.
+//! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
 //! - [`mod@refusals`]: explains to users why an instant cannot be restored.
 //! - [`mod@past`]: reads an instant or the oplog without a restore.
 
 mod archive;
+mod damage;
 mod inventory;
 mod kept;
 mod materialize;
@@ -31,7 +33,7 @@ use std::sync::Arc;
 use headwater_cluster::command::PinnedImage;
 use headwater_cluster::levels::Level;
 use headwater_cluster::times::rfc3339;
-use headwater_cluster::{Command, Response, Restore, RestoreState as State, State as ControlState};
+use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
 use headwater_model::ReplicaSetId;
 use headwater_protocol::admin::{At, Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -55,8 +57,12 @@ pub use whole::{Members, Names, open as open_whole, plan as plan_whole};
 /// How often a restore is planned again because its image expired before the control state named it.
 const PLANS: usize = 5;
 
-/// Adapts a request while the cluster may have nodes of the first release, since any node may take a restore over.
+/// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
 fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
+    if request.skip_damaged && set.ctx.control.state().level < Level::THIRD {
+        let message = format!("--skip-damaged: {}", ControlError::TooNew(Level::THIRD));
+        return Err(Refusal::new(RefusalKind::Conflict, message));
+    }
     if set.ctx.control.state().level >= Level::SECOND {
         return Ok(request);
     }

@@ -5,17 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_head::LostRange;
 use headwater_model::limits;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::materialize::Extent;
 use headwater_restore::plan::Plan;
 use headwater_restore::source::Source;
 
-use super::materialize::materialize;
+use super::materialize::{head_refusal, materialize};
 use super::request::source_refusal;
 use crate::base::outlines::{Key, Outline};
-use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::scratch::scratch_in_memory;
+use crate::replica_set::{ReplicaSetContext, lost_blocks};
 
 /// How long an outline is kept. A user who reads a plan decides within this time, or has it made again.
 const KEPT_FOR: Duration = Duration::from_secs(300);
@@ -24,12 +25,15 @@ const MOST_BYTES: u64 = 32 * limits::MIB as u64;
 
 /// The outline of a plan's instant, from the cache or new.
 pub(super) async fn outline(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result<Outline, Refusal> {
+    let state = set.ctx.control.state();
+    let known = state.integrity_of(&set.id).filter(|_| plan.base.is_damaged);
     let key = Key {
         set: set.id.clone(),
         incarnation: plan.incarnation(),
         image: plan.base.name.clone(),
         until: plan.until,
         as_it_is: plan.verbatim,
+        lost_blocks: known.map(|known| known.damage.values().map(|damage| damage.blocks).sum()),
     };
     let (set, plan) = (set.clone(), plan.clone());
     let host = set.ctx.host.clone();
@@ -69,11 +73,20 @@ async fn made(set: &ReplicaSetContext, plan: &Plan) -> Result<(Outline, bool), R
     let scratch = scratch_in_memory(set).await?;
     let made = materialize(set, plan, scratch, Extent::outline()).await?;
     let version = made.source_version().to_owned();
+    let mut lost = Vec::new();
+    if plan.base.is_damaged {
+        let mut survey = lost_blocks::survey(set).await?;
+        for collection in made.head().collections() {
+            let holes = survey.layers(collection.layers()).await.map_err(head_refusal)?;
+            let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
+            lost.extend(LostRange::joined(holes.iter().map(range).collect()));
+        }
+    }
     let definitions = made.definitions(MOST_BYTES).await.map_err(source_refusal)?;
     let is_small = definitions.is_some();
     let source: Arc<dyn Source> = match definitions {
         Some(definitions) => Arc::new(definitions),
         None => Arc::new(made),
     };
-    Ok((Outline { source, version }, is_small))
+    Ok((Outline { source, version, lost }, is_small))
 }

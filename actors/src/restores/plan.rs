@@ -11,8 +11,10 @@ use headwater_protocol::redact;
 use headwater_restore::expiry::expiring;
 use headwater_restore::naming::{Chosen, Item, Kind};
 use headwater_restore::plan::{Plan, Wanted};
+use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
+use super::damage::{as_requested, left_out};
 use super::inventory::{base_of_restore, inventory};
 use super::outlines::outline;
 use super::refusals::{mention_damage, not_restorable, refuse_damaged};
@@ -134,7 +136,9 @@ pub(super) fn base_name(plan: &Plan) -> String {
 
 async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: Plan) -> Result<Planned, Refusal> {
     let outline = outline(set, &plan).await?;
-    let chosen = chosen(&*outline.source, request).await?;
+    let skipped = Skipped::default();
+    let chosen = chosen(&*as_requested(outline.source.clone(), "", request, &skipped), request).await?;
+    let lost = left_out([("", &outline.lost[..])], &chosen, request, &skipped)?;
     refuse_stray_database(request, &chosen)?;
     let (oplog_slices, oplog_bytes) = oplog_of(set, &plan).await?;
     let view = RestorePlanView {
@@ -151,6 +155,7 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
         accounts: chosen.accounts.clone(),
         expiring: expiring(&chosen),
         remarks: differed(set, &plan).into_iter().chain(chosen.remarks.clone()).collect(),
+        lost,
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),
@@ -239,6 +244,7 @@ mod tests {
                 at: at(100),
                 documents: 0,
                 bytes: 0,
+                is_damaged: false,
             },
             until: Ts(until),
             verbatim: false,

@@ -11,7 +11,7 @@ use headwater_restore::plan::{Base, ContiguousRange, NotRestorable, Plan, Reason
 use super::inventory::inventory;
 use crate::replica_set::ReplicaSetContext;
 
-/// Refuses a snapshot that is known to be damaged, and names what can be restored instead.
+/// Refuses a snapshot of which damage has left nothing, and names what can be restored instead.
 pub(super) fn refuse_damaged(
     set: &ReplicaSetContext,
     at: &At,
@@ -19,7 +19,8 @@ pub(super) fn refuse_damaged(
 ) -> Result<(), Refusal> {
     let At::Snapshot(id) = at else { return Ok(()) };
     let (state, _) = set.record()?;
-    let Some((object, damage)) = state.damage_of(&set.id, id) else {
+    let is_usable = found.0.iter().any(|base| base.snapshot.as_ref() == Some(id));
+    let Some((object, damage)) = state.damage_of(&set.id, id).filter(|_| !is_usable) else {
         return Ok(());
     };
     let snapshot = state.snapshots.get(&(set.id.clone(), id.clone()));
@@ -143,6 +144,7 @@ mod tests {
             at: at(n),
             documents: 0,
             bytes: 0,
+            is_damaged: false,
         };
         let range = ContiguousRange {
             incarnation: Incarnation(1),

@@ -23,8 +23,19 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
 /// The parts of the source that are restored, and their new names.
 pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Chosen, Refusal> {
     let selection = selection(request)?;
-    let Views { views, unreadable } = views(source).await.map_err(source_refusal)?;
-    let chosen = choose(source.collections(), views, &selection);
+    let Views {
+        views,
+        unreadable,
+        lost,
+    } = views(source).await.map_err(source_refusal)?;
+    let collections = source.collections();
+    for (db, fault) in lost {
+        let names: Vec<_> = collections.iter().map(|one| one.namespace.clone()).collect();
+        if selection.may_include_views_of(&db, &names) {
+            return Err(source_refusal(fault));
+        }
+    }
+    let chosen = choose(collections, views, &selection);
     let mut chosen = chosen.map_err(Refusal::invalid)?;
     chosen
         .remarks
@@ -48,6 +59,7 @@ pub(super) async fn extent(outline: &dyn Source, request: &RestoreRequest) -> Re
 pub(super) fn source_refusal(fault: SourceFault) -> Refusal {
     let kind = match fault {
         SourceFault::Away(_) => RefusalKind::Unavailable,
+        SourceFault::Lost { .. } => RefusalKind::NotRestorable,
         _ => RefusalKind::Internal,
     };
     Refusal::new(kind, fault.to_string())

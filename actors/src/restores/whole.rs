@@ -18,9 +18,11 @@ use headwater_restore::naming::{Chosen, Kind};
 use headwater_restore::plan::{Plan, restorable};
 use headwater_restore::rebuild::OldCluster;
 use headwater_restore::routing::{Merged, Owned, Routing};
+use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
 use headwater_store::blocks::Blocks;
 
+use super::damage::{as_requested, left_out};
 use super::inventory::inventory;
 use super::materialize::materialize;
 use super::outlines::outline;
@@ -146,22 +148,30 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
         check_targets(&routing, members.config.id.set(), targets)?;
     }
     let mut plans = vec![(members.config.clone(), config_plan)];
-    let mut owned = Vec::new();
+    let (mut owned, mut lost, skipped) = (Vec::new(), vec![("", config.lost.clone())], Skipped::default());
     for shard in routing.shards().keys() {
-        if shard == CONFIG_SHARD {
-            owned.push(Owned::new(shard, config.source.clone(), routing.clone()));
-            continue;
-        }
-        let set = members.shard(shard)?;
-        let plan = plan_at(set, &at).await?;
-        let source = outline(set, &plan).await?.source;
-        owned.push(Owned::new(shard, source, routing.clone()));
-        plans.push((set.clone(), plan));
+        let source = if shard == CONFIG_SHARD {
+            config.source.clone()
+        } else {
+            let set = members.shard(shard)?;
+            let plan = plan_at(set, &at).await?;
+            let outline = outline(set, &plan).await?;
+            plans.push((set.clone(), plan));
+            lost.push((shard, outline.lost));
+            outline.source
+        };
+        owned.push(Owned::new(
+            shard,
+            as_requested(source, shard, request, &skipped),
+            routing.clone(),
+        ));
     }
-    let merged = Merged::new(config.source, owned);
+    let merged = Merged::new(as_requested(config.source, "", request, &skipped), owned);
     let chosen = chosen(&merged, request).await?;
     refuse_stray_database(request, &chosen)?;
     let mut view = view(members, request, &plans, &chosen).await?;
+    let lost = lost.iter().map(|(shard, ranges)| (*shard, &ranges[..]));
+    view.lost = left_out(lost, &chosen, request, &skipped)?;
     if let [only] = &chosen.items[..]
         && !request.include.is_empty()
     {
@@ -172,6 +182,7 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
         outline: Outline {
             source: Arc::new(merged),
             version: config.version,
+            lost: Vec::new(),
         },
         chosen,
     };
@@ -214,6 +225,7 @@ async fn view(
         accounts: chosen.accounts.clone(),
         expiring: expiring(chosen),
         remarks: warnings.chain(chosen.remarks.clone()).collect(),
+        lost: Vec::new(),
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),
@@ -318,23 +330,25 @@ pub async fn open(
     request: &RestoreRequest,
     restore: &Restore,
     scratch: Arc<dyn Blocks>,
+    skipped: &Skipped,
 ) -> Result<Opened, Refusal> {
     let members = Members::open(anchor).await?;
     if selection(request)?.is_everything() {
-        return open_part(&members, &request.at, restore, &scratch, Extent::Everything).await;
+        return open_part(&members, request, restore, (&scratch, skipped), Extent::Everything).await;
     }
-    let outline = open_part(&members, &request.at, restore, &scratch, Extent::outline()).await?;
+    let outline = open_part(&members, request, restore, (&scratch, skipped), Extent::outline()).await?;
     let extent = extent(&*outline.merged().0, request).await?;
-    open_part(&members, &request.at, restore, &scratch, extent).await
+    open_part(&members, request, restore, (&scratch, skipped), extent).await
 }
 
 async fn open_part(
     members: &Members,
-    at: &At,
+    request: &RestoreRequest,
     restore: &Restore,
-    scratch: &Arc<dyn Blocks>,
+    (scratch, skipped): (&Arc<dyn Blocks>, &Skipped),
     extent: Extent,
 ) -> Result<Opened, Refusal> {
+    let at = &request.at;
     let plan = plan_kept_at(&members.config, at, restore).await?;
     // Of the config servers only definitions are needed here. If they are a shard too, they are read again as one.
     let config = materialize(&members.config, &plan, scratch.clone(), Extent::outline()).await?;
@@ -345,10 +359,12 @@ async fn open_part(
         let set = members.shard(shard)?;
         let plan = plan_kept_at(set, at, restore).await?;
         let source = materialize(set, &plan, scratch.clone(), extent.clone()).await?;
-        shards.push(Owned::new(shard, Arc::new(source), routing.clone()));
+        let source = as_requested(Arc::new(source), shard, request, skipped);
+        shards.push(Owned::new(shard, source, routing.clone()));
     }
     Ok(Opened {
-        config: Arc::new(config),
+        // The routing tables were read above, where a loss is an error.
+        config: as_requested(Arc::new(config), "", request, skipped),
         shards,
         version,
     })

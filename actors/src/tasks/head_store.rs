@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use headwater_cluster::ImageRef;
-use headwater_head::inspect::needs;
+use headwater_head::loss::{Known, Survey};
 use headwater_head::{CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument};
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Incarnation, Optime, Phase};
@@ -221,7 +221,8 @@ impl HeadStore {
         if lost.is_empty() || state.damage_of_head(&self.set.id).is_some() {
             return Ok(());
         }
-        match needs(&blocks(&self.set), image, &lost).await? {
+        let known = |id| if lost.contains(&id) { Known::Lost } else { Known::Whole };
+        match !Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
             true if record.phase == Phase::Building => Err(Fault::Retry(
                 "blocks of the initial sync are lost; if this error stays, resync this deployment".to_owned(),
             )),

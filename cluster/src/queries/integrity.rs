@@ -2,7 +2,8 @@
 
 use headwater_model::{Incarnation, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use crate::records::integrity::{Damage, Integrity, Repair};
+use crate::records::integrity::{Damage, DamageKind, Integrity, Repair, Soundness};
+use crate::records::replica_sets::ImageRef;
 use crate::state::State;
 
 impl State {
@@ -39,6 +40,19 @@ impl State {
     pub fn damage_of(&self, set: &ReplicaSetId, snapshot: &SnapshotId) -> Option<(&String, &Damage)> {
         let damage = &self.integrity.get(set)?.damage;
         damage.iter().find(|(_, damage)| damage.snapshots.contains(snapshot))
+    }
+
+    /// What is left of the image of a snapshot, or of the recovery image.
+    pub fn soundness(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>, image: &ImageRef) -> Soundness {
+        let all = self.integrity.get(set).into_iter().flat_map(|known| &known.damage);
+        let own = all.filter(|(_, damage)| snapshot.map_or(damage.head, |id| damage.snapshots.contains(id)));
+        let left = own.map(|(object, damage)| match damage.kind {
+            kind if kind.is_of_blocks() && !damage.unreadable.contains(&image.name) => Soundness::Partial,
+            // Later images of the same head have manifests of their own.
+            DamageKind::Image if object.contains("/images/") && !object.ends_with(&image.name) => Soundness::Whole,
+            _ => Soundness::Unusable,
+        });
+        left.max().unwrap_or(Soundness::Whole)
     }
 
     /// The damage that keeps the recovery image from being restored whole.

@@ -27,13 +27,12 @@ pub enum ControlError {
     /// Nothing was done: the daemon is ending.
     #[error("the cluster's control has stopped on this daemon")]
     Stopped,
-    /// Nothing was done: a node that has not been upgraded yet could not read the command. No command needs a
-    /// level above 2 yet.
+    /// Nothing was done: a node that has not been upgraded yet could not read what needs this level.
     #[error(
         "this needs Headwater {} or newer on every node of the cluster; `headwater cluster status` shows which one is behind",
-        Level::SECOND.first_release().unwrap_or(Version::OWN)
+        .0.first_release().unwrap_or(Version::OWN)
     )]
-    TooNew,
+    TooNew(Level),
     /// There is no leader. As far as is known, nothing was done.
     #[error(
         "the cluster has no leader: most of its nodes must run, reach one another and have the same cluster key. Nothing can be \

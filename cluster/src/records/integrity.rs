@@ -238,6 +238,13 @@ pub enum DamageKind {
     Source,
 }
 
+impl DamageKind {
+    /// Whether such damage is the loss of blocks. What is left can be trusted, since each block is verified when it is read.
+    pub fn is_of_blocks(self) -> bool {
+        matches!(self, DamageKind::Blocks | DamageKind::PackIndex)
+    }
+}
+
 /// A stored object that is damaged and could not be repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
@@ -255,6 +262,23 @@ pub struct Damage {
     pub head: bool,
     /// The oplog entries that cannot be read: after the first position, up to the second.
     pub oplog: Option<(Incarnation, Optime, Optime)>,
+    /// The documents that are lost, by collection and range of `_id`, as text. From level 3 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<String>,
+    /// The names of the images that have lost their catalog, so that nothing of them can be read. From level 3 on.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreadable: BTreeSet<String>,
+}
+
+/// What known damage leaves of an image, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Soundness {
+    /// All of it.
+    Whole,
+    /// It lacks ranges of documents.
+    Partial,
+    /// Nothing that can be read and trusted.
+    Unusable,
 }
 
 impl Check {

@@ -311,6 +311,8 @@ pub fn report_damage(object: &str) -> Command {
             snapshots: [snapshot("daily-1"), snapshot("gone")].into(),
             head: true,
             oplog: Some((Incarnation(1), at(110), at(120))),
+            ranges: Vec::new(),
+            unreadable: Default::default(),
         },
     }
 }

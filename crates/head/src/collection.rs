@@ -3,11 +3,12 @@
 //! The stack from bottom to top: layers (trees of records), frozen tables (waiting to be flushed), the active table.
 //! Higher ones are newer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocument;
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{BlockId, CollectionUuid, Namespace};
 use headwater_oplog::collection::{is_temporary, shows_mixed_schema};
 use headwater_oplog::diff::DiffFault;
 use headwater_oplog::raw;
@@ -56,6 +57,9 @@ pub struct Collection {
     pub(crate) held: Vec<Collection>,
     /// The number of layers that the last survey found too costly to compact; 0 if none.
     pub(crate) surveyed: usize,
+    /// Lost subtrees that scans and lookups take for empty, while their ranges are read from the source again. A change that
+    /// no longer fits its document then gives no document. Set only during a call; see [`crate::Head::as_if_without`].
+    pub(crate) omitted: Option<Arc<BTreeSet<BlockId>>>,
 }
 
 /// The sum of changes to documents that are only counted.
@@ -133,6 +137,7 @@ impl Collection {
             tally: None,
             generation,
             held: Vec::new(),
+            omitted: None,
             surveyed: 0,
         }
     }

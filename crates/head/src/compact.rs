@@ -90,15 +90,15 @@ impl CompactionJob {
 
     /// Runs the compaction. After an error the head is unchanged.
     pub async fn run(self, blocks: Arc<dyn Blocks>) -> Result<CompactionResult, HeadError> {
-        let full = self.is_forced || self.is_cheap(&blocks).await?;
         let mut missing = Vec::new();
-        let mut after = None;
-        if !full && self.must_shrink() && self.changes_are_small() {
-            after = self.merged_changes(&blocks).await?;
-        }
-        if full || (self.must_shrink() && after.is_none()) {
-            after = Some(self.merged(&blocks, 0, &mut missing).await?);
-        }
+        let after = match self.compacted(&blocks, &mut missing).await {
+            // A lost block must not stop the head. The layers stay until its range was read from the source again.
+            Err(error) if error.is_loss() && !self.is_forced => {
+                missing.clear();
+                None
+            }
+            after => after?,
+        };
         let CompactionJob {
             collection,
             generation,
@@ -112,6 +112,22 @@ impl CompactionJob {
             after,
             missing,
         })
+    }
+
+    async fn compacted(
+        &self,
+        blocks: &Arc<dyn Blocks>,
+        missing: &mut Vec<MissingDocument>,
+    ) -> Result<Option<Vec<Layer>>, HeadError> {
+        let full = self.is_forced || self.is_cheap(blocks).await?;
+        let mut after = None;
+        if !full && self.must_shrink() && self.changes_are_small() {
+            after = self.merged_changes(blocks).await?;
+        }
+        if full || (self.must_shrink() && after.is_none()) {
+            after = Some(self.merged(blocks, 0, missing).await?);
+        }
+        Ok(after)
     }
 
     fn must_shrink(&self) -> bool {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::CollectionUuid;
+use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
 use headwater_store::blocks::Blocks;
@@ -23,6 +23,7 @@ use crate::tree::{Cursor, Position};
 /// Reads documents by ascending keys, and each block at most once.
 pub struct Lookup<'a> {
     collection: CollectionUuid,
+    namespace: &'a Namespace,
     /// Oldest first, like the tables.
     layers: Vec<Cursor>,
     tables: Vec<&'a Table>,
@@ -33,6 +34,7 @@ impl<'a> Lookup<'a> {
         let layers = collection.layers.iter();
         Lookup {
             collection: collection.uuid(),
+            namespace: collection.namespace(),
             layers: layers
                 .map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), None))
                 .collect(),
@@ -50,7 +52,8 @@ impl<'a> Lookup<'a> {
         let (uuid, key) = (self.collection, &key.0);
         let mut record = Record::Deleted;
         for layer in &mut self.layers {
-            if let Some(value) = seek(layer, key).await? {
+            let found = layer.find(key).await;
+            if let Some(value) = found.map_err(|error| error.at(uuid, self.namespace, layer.hole().as_ref()))? {
                 record = stack::compose(uuid, key, record, stack::decoded(uuid, &value)?)?;
             }
         }
@@ -61,18 +64,6 @@ impl<'a> Lookup<'a> {
             ResolvedRecord::Document { doc, .. } => Some(doc),
             ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
         })
-    }
-}
-
-async fn seek(cursor: &mut Cursor, key: &[u8]) -> Result<Option<Bytes>, HeadError> {
-    loop {
-        match cursor.position() {
-            Position::Record(found) if found < key => cursor.skip(),
-            Position::Record(found) if found == key => return Ok(cursor.record().map(|(_, value)| value)),
-            Position::Subtree { entry, .. } if entry.last[..] < *key => cursor.skip(),
-            Position::Subtree { .. } => cursor.open().await?,
-            Position::Record(_) | Position::End => return Ok(None),
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The errors of a head.
 
-use headwater_model::{BlockId, CollectionUuid, Optime};
+use headwater_model::{BlockId, CollectionUuid, Namespace, Optime};
 use headwater_oplog::diff::DiffFault;
 use headwater_oplog::interpret::EntryFault;
 use headwater_oplog::key::DocumentKey;
@@ -9,7 +9,8 @@ use headwater_oplog::record::RecordFault;
 use headwater_oplog::version::InvalidVersion;
 use headwater_store::objects::StoreError;
 
-use crate::tree::NodeFault;
+use crate::loss::LostRange;
+use crate::tree::{Hole, NodeFault};
 
 /// Reading or writing a head failed. The head itself is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +18,14 @@ pub enum HeadError {
     /// The blockstore failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A block with documents is damaged or missing.
+    #[error("{range} are lost, since the backup is damaged ({cause})")]
+    Lost {
+        /// The documents.
+        range: Box<LostRange>,
+        /// What is wrong with the block.
+        cause: String,
+    },
     /// A block is intact but is not a node of a tree: another program wrote it, or Headwater has a bug.
     #[error("block {id} is not a tree node: {fault}; restore from another image and report this")]
     Node {
@@ -80,7 +89,7 @@ pub enum HeadError {
     Image(String),
     /// The head was opened for some collections only, and this is not one of them.
     #[error("the documents of {0} were not read; report this")]
-    OnlyCounted(headwater_model::Namespace),
+    OnlyCounted(Namespace),
     /// The head has no such collection.
     #[error("collection {0} is not in this head")]
     UnknownCollection(CollectionUuid),
@@ -92,6 +101,27 @@ pub enum HeadError {
         /// What is wrong.
         detail: String,
     },
+}
+
+impl HeadError {
+    /// Whether a block is damaged or missing.
+    pub fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            HeadError::Lost { .. } | HeadError::Store(StoreError::Damaged { .. } | StoreError::NotFound(_))
+        )
+    }
+
+    /// Names the documents of this collection that were to be read, if the error is the loss of the block at `hole`.
+    pub(crate) fn at(self, collection: CollectionUuid, namespace: &Namespace, hole: Option<&Hole>) -> HeadError {
+        let (cause, hole) = match (&self, hole) {
+            (HeadError::Store(StoreError::Damaged { key, detail }), Some(hole)) => (format!("{key}: {detail}"), hole),
+            (HeadError::Store(StoreError::NotFound(key)), Some(hole)) => (format!("{key} is missing"), hole),
+            _ => return self,
+        };
+        let range = Box::new(LostRange::of(collection, namespace, hole));
+        HeadError::Lost { range, cause }
+    }
 }
 
 /// An entry was not applied.

@@ -180,57 +180,5 @@ impl Inspection {
     }
 }
 
-/// Whether an image needs one of these blocks. If a node cannot be read, the answer is yes.
-pub async fn needs(blocks: &Arc<dyn Blocks>, image: &Image, lost: &BTreeSet<BlockId>) -> Result<bool, HeadError> {
-    let mut entered = BTreeSet::new();
-    for root in [&image.catalog, &image.open_transactions].into_iter().flatten() {
-        if tree_needs(blocks, root, lost, &mut entered).await? {
-            return Ok(true);
-        }
-    }
-    let definitions = match catalog::read(blocks, image.catalog.as_ref()).await {
-        Ok(definitions) => definitions,
-        Err(HeadError::Store(
-            error @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Fenced { .. }),
-        )) => return Err(error.into()),
-        Err(_) => return Ok(true),
-    };
-    for definition in definitions {
-        for layer in &definition.layers {
-            if tree_needs(blocks, &layer.root, lost, &mut entered).await? {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
-}
-
-async fn tree_needs(
-    blocks: &Arc<dyn Blocks>,
-    root: &Root,
-    lost: &BTreeSet<BlockId>,
-    entered: &mut BTreeSet<BlockId>,
-) -> Result<bool, HeadError> {
-    let mut left = vec![(root.level, root.id)];
-    while let Some((level, id)) = left.pop() {
-        if lost.contains(&id) {
-            return Ok(true);
-        }
-        if level == 0 || !entered.insert(id) {
-            continue;
-        }
-        let raw = match blocks.get(id).await {
-            Ok(raw) => raw,
-            Err(StoreError::NotFound(_) | StoreError::Damaged { .. }) => return Ok(true),
-            Err(other) => return Err(other.into()),
-        };
-        match Node::decode(raw, level) {
-            Ok(Node::Interior(node)) => left.extend(node.children.into_iter().map(|child| (level - 1, child.id))),
-            _ => return Ok(true),
-        }
-    }
-    Ok(false)
-}
-
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@
 //! - [`build`]: the bottom layers of an initial sync.
 //! - [`scan`]: reading a collection. `audit`: verifying that its stored layers are complete.
 //! - [`difference`]: comparing two states of a collection.
+//! - [`loss`]: which documents a lost block costs.
 
 mod audit;
 pub mod build;
@@ -22,6 +23,7 @@ pub mod image;
 pub mod inspect;
 pub mod live;
 pub mod live_blocks;
+pub mod loss;
 pub mod memtable;
 pub mod merge;
 pub mod repair;
@@ -40,6 +42,7 @@ pub use flush::{FlushJob, FlushResult};
 pub use head::{Begin, Count, Head, Keep, Purges, UnknownCollection};
 pub use image::{Image, ImageJob, Totals};
 pub use live::Live;
+pub use loss::LostRange;
 pub use repair::Repair;
 pub use scan::{Digest, Lookup, Scan, Scanned};
 

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::error::HeadError;
-use crate::tree::{Cursor, Entry, Position};
+use crate::tree::{Cursor, Entry, Hole, Position};
 
 /// One sorted run. `M` is the type of the values that a run in memory holds.
 pub enum Run<M> {
@@ -52,6 +52,8 @@ pub struct Merge<M> {
     runs: Vec<Run<M>>,
     /// This run alone has keys below the given one. `None` as key: no other run has any more.
     alone: Option<(usize, Option<Bytes>)>,
+    /// The subtree that could not be opened.
+    hole: Option<Hole>,
 }
 
 impl<M> Run<M> {
@@ -87,13 +89,6 @@ impl<M> Run<M> {
         }
     }
 
-    async fn open(&mut self) -> Result<(), HeadError> {
-        match self {
-            Run::Tree(cursor) => cursor.open().await,
-            Run::Memory(_) => Ok(()),
-        }
-    }
-
     fn take(&mut self) -> Option<(Bytes, Value<M>)> {
         match self {
             Run::Tree(cursor) => {
@@ -120,7 +115,39 @@ enum Choice {
 impl<M> Merge<M> {
     /// Merges the runs, oldest first.
     pub fn new(runs: Vec<Run<M>>) -> Self {
-        Merge { runs, alone: None }
+        Merge {
+            runs,
+            alone: None,
+            hole: None,
+        }
+    }
+
+    /// Where the last step failed. All keys before that hole were given, and none in it.
+    pub fn hole(&self) -> Option<&Hole> {
+        self.hole.as_ref()
+    }
+
+    /// Moves past all keys up to and including this one.
+    pub fn skip_through(&mut self, key: &Bytes) {
+        self.alone = None;
+        for run in &mut self.runs {
+            match run {
+                Run::Tree(cursor) => cursor.skip_through(key),
+                Run::Memory(records) => {
+                    let passed = records.as_slice().partition_point(|(found, _)| found <= key);
+                    records.take(passed).for_each(drop);
+                }
+            }
+        }
+    }
+
+    async fn open(&mut self, run: usize) -> Result<(), HeadError> {
+        let Run::Tree(cursor) = &mut self.runs[run] else {
+            return Ok(());
+        };
+        let opened = cursor.open().await;
+        self.hole = opened.is_err().then(|| cursor.hole()).flatten();
+        opened
     }
 
     /// The next step. `take` says whether the caller would take this subtree whole.
@@ -148,7 +175,7 @@ impl<M> Merge<M> {
                             }
                             return Ok(Some(Step::Subtree { run, level, entry }));
                         }
-                        self.runs[run].open().await?;
+                        self.open(run).await?;
                         continue;
                     }
                     _ => self.alone = None,
@@ -156,7 +183,7 @@ impl<M> Merge<M> {
             }
             match self.choose(&take) {
                 Choice::End => return Ok(None),
-                Choice::Open(run) => self.runs[run].open().await?,
+                Choice::Open(run) => self.open(run).await?,
                 Choice::Alone(run, limit) => self.alone = Some((run, limit)),
                 Choice::Together => return Ok(self.take_together()),
             }

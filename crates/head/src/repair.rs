@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::CollectionUuid;
+use headwater_model::{BlockId, CollectionUuid};
 use headwater_oplog::effect::Effect;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{CappedOrder, Record};
@@ -30,6 +30,10 @@ pub(crate) struct Corrections {
     pub documents: BTreeMap<(CollectionUuid, DocumentKey), Record>,
     /// The correct definitions; `None` for a collection that the source does not have.
     pub definitions: BTreeMap<CollectionUuid, Option<CollectionMeta>>,
+    /// The lost subtrees that are being replaced; see [`Repair::omit`].
+    pub omitted: Option<(CollectionUuid, Arc<BTreeSet<BlockId>>)>,
+    /// The lost subtrees that the corrections replace.
+    pub replaced: BTreeMap<CollectionUuid, BTreeSet<BlockId>>,
     /// Whether an entry could not be applied to a correction, which is then out of date.
     pub is_void: bool,
 }
@@ -57,6 +61,18 @@ impl Repair {
         };
         all.is_void |= now.is_none();
         all.documents.extend(now.map(|now| (key, now)));
+    }
+
+    /// Lets the comparison of this collection take lost subtrees for empty. It then finds their documents missing, and so
+    /// corrects them.
+    pub fn omit(&self, collection: CollectionUuid, lost: BTreeSet<BlockId>) {
+        self.0.lock().omitted = Some((collection, Arc::new(lost)));
+    }
+
+    /// Removes omitted subtrees when the corrections take effect. Every document in their ranges must have been compared, and
+    /// corrected if it differed.
+    pub fn replace(&self, collection: CollectionUuid, lost: impl IntoIterator<Item = BlockId>) {
+        self.0.lock().replaced.entry(collection).or_default().extend(lost);
     }
 
     /// Adds the correction of a definition. A collection that the head lacks is created without documents.

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, limits};
+use headwater_model::{CollectionUuid, Namespace, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
 use headwater_store::blocks::Blocks;
 
 use crate::collection::Collection;
 use crate::error::HeadError;
+use crate::loss::LostRange;
 use crate::merge::{Merge, Run, Step};
 use crate::stack;
-use crate::tree::{self, Cursor};
+use crate::tree::Cursor;
 use crate::yield_budget::YieldBudget;
 
 /// The documents of a collection as they were when the scan began; entries applied later do not show.
@@ -21,6 +22,9 @@ use crate::yield_budget::YieldBudget;
 /// long scan, or their memory is not freed until it ends.
 pub struct Scan {
     collection: CollectionUuid,
+    namespace: Namespace,
+    /// See [`Collection::omitted`].
+    has_omissions: bool,
     merge: Merge<Record>,
     pace: YieldBudget,
 }
@@ -43,22 +47,29 @@ impl Scan {
     pub(crate) fn new(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Option<DocumentKey>) -> Scan {
         Scan {
             collection: collection.uuid(),
+            namespace: collection.namespace().clone(),
+            has_omissions: collection.omitted.is_some(),
             merge: merged(blocks, collection, from),
             pace: YieldBudget::default(),
         }
     }
 
-    /// The next documents, about a mebibyte of them; empty at the end.
+    /// The next documents, about a mebibyte of them; empty at the end. All documents before a lost range are returned before
+    /// its [`HeadError::Lost`].
     pub async fn next_batch(&mut self) -> Result<Vec<Scanned>, HeadError> {
         let mut batch = Vec::new();
         let mut bytes = 0;
-        while bytes < limits::SCAN_BATCH_BYTES
-            && let Some(Step::Record { key, oldest, newer }) = self.merge.next(|_, _, _| false).await?
-        {
-            let record = stack::composed(self.collection, &key, oldest.1, newer)?;
-            if let ResolvedRecord::Document { doc, place } = stack::settled(self.collection, &key, record)? {
-                bytes += doc.len();
-                batch.push((DocumentKey(key), doc, place));
+        while bytes < limits::SCAN_BATCH_BYTES {
+            let step = match self.merge.next(|_, _, _| false).await {
+                Ok(Some(step)) => step,
+                Ok(None) => break,
+                // The next call meets it again.
+                Err(error) if error.is_loss() && !batch.is_empty() => break,
+                Err(error) => return Err(self.named(error)),
+            };
+            if let Some(scanned) = self.document(step)? {
+                bytes += scanned.1.len();
+                batch.push(scanned);
             }
             self.pace.step().await;
         }
@@ -67,16 +78,47 @@ impl Scan {
 
     /// The next document up to the key `last`, without gathering a batch. After `None` the scan must not be used.
     pub async fn next_up_to(&mut self, last: Option<&DocumentKey>) -> Result<Option<Scanned>, HeadError> {
-        while let Some(Step::Record { key, oldest, newer }) = self.merge.next(|_, _, _| false).await?
-            && last.is_none_or(|last| key <= last.0)
-        {
+        loop {
+            let step = match self
+                .merge
+                .next(|_, _, _| false)
+                .await
+                .map_err(|error| self.named(error))
+            {
+                Err(HeadError::Lost { range, .. }) if last.is_some() && range.after.as_ref() >= last => None,
+                step => step?,
+            };
+            let is_wanted = |step: &Step<Record>| matches!(step, Step::Record { key, .. } if last.is_none_or(|last| *key <= last.0));
+            let Some(step) = step.filter(is_wanted) else {
+                return Ok(None);
+            };
             self.pace.step().await;
-            let record = stack::composed(self.collection, &key, oldest.1, newer)?;
-            if let ResolvedRecord::Document { doc, place } = stack::settled(self.collection, &key, record)? {
-                return Ok(Some((DocumentKey(key), doc, place)));
+            if let Some(scanned) = self.document(step)? {
+                return Ok(Some(scanned));
             }
         }
-        Ok(None)
+    }
+
+    /// Goes on behind a range that this scan has reported as lost.
+    pub fn skip(&mut self, lost: &LostRange) {
+        self.merge.skip_through(&lost.until.0);
+    }
+
+    fn named(&self, error: HeadError) -> HeadError {
+        error.at(self.collection, &self.namespace, self.merge.hole())
+    }
+
+    fn document(&self, step: Step<Record>) -> Result<Option<Scanned>, HeadError> {
+        let Step::Record { key, oldest, newer } = step else {
+            return Ok(None);
+        };
+        let record = stack::composed(self.collection, &key, oldest.1, newer);
+        match record.and_then(|record| stack::settled(self.collection, &key, record)) {
+            Ok(ResolvedRecord::Document { doc, place }) => Ok(Some((DocumentKey(key), doc, place))),
+            Ok(_) => Ok(None),
+            Err(HeadError::Change { .. }) if self.has_omissions => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads to the end and returns counts and hash.
@@ -110,6 +152,7 @@ pub struct Lookup {
 impl Lookup {
     pub(crate) fn new(blocks: &Arc<dyn Blocks>, of: &Collection, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
         let mut collection = Collection::new(of.definition(), of.generation);
+        collection.omitted.clone_from(&of.omitted);
         for table in of.frozen.iter().map(Arc::as_ref).chain([&of.active]) {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
                 let put = collection.put(key.0.clone(), record);
@@ -126,7 +169,10 @@ impl Lookup {
 
     /// One of the documents that this lookup was made for.
     pub async fn get(&self, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
-        document(&self.blocks, &self.collection, key).await
+        match document(&self.blocks, &self.collection, key).await {
+            Err(HeadError::Change { .. }) if self.collection.omitted.is_some() => Ok(None),
+            found => found,
+        }
     }
 }
 
@@ -156,7 +202,7 @@ pub(crate) fn merged(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Op
         Run::memory(records.collect())
     });
     let cursors = layers.map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), from.clone()));
-    let layers = cursors.map(|cursor| Run::Tree(cursor.reading_ahead()));
+    let layers = cursors.map(|cursor| Run::Tree(cursor.reading_ahead().omitting(collection.omitted.clone())));
     Merge::new(layers.chain(in_memory).collect())
 }
 
@@ -179,10 +225,15 @@ pub(crate) async fn known(
             Some(record) => record,
             None => match layers.next() {
                 None => break,
-                Some(layer) => match tree::find(blocks.clone(), Some(&layer.root), &key.0).await? {
-                    Some(value) => stack::decoded(uuid, &value)?,
-                    None => continue,
-                },
+                Some(layer) => {
+                    let cursor = Cursor::new(blocks.clone(), Some(&layer.root), Some(key.0.clone()));
+                    let mut cursor = cursor.omitting(collection.omitted.clone());
+                    let found = cursor.find(&key.0).await;
+                    match found.map_err(|error| error.at(uuid, collection.namespace(), cursor.hole().as_ref()))? {
+                        Some(value) => stack::decoded(uuid, &value)?,
+                        None => continue,
+                    }
+                }
             },
         };
         known = Some(match known.take() {

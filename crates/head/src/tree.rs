@@ -11,10 +11,12 @@
 
 mod cursor;
 mod read_ahead;
+mod without;
 mod writer;
 
-pub use cursor::{Cursor, Position, find};
+pub use cursor::{Cursor, Hole, Position};
 pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
+pub use without::without;
 pub use writer::TreeWriter;
 
 use bytes::Bytes;

@@ -291,6 +291,10 @@ pub const CHECK_FINDINGS_KEPT: usize = 20;
 pub const FINDING_MAX_BYTES: usize = 512;
 /// Damaged objects of one replica set that are listed one by one.
 pub const DAMAGE_KEPT_PER_SET: usize = 256;
+/// Ranges of documents that are listed for one damaged object; the others are only counted.
+pub const LOST_RANGES_KEPT: usize = 16;
+/// The most bytes of an `_id` in a finding, which must also hold a second one and the name of the collection.
+pub const SHOWN_ID_BYTES: usize = 80;
 /// A range that is compared with the source ends after this many bytes, which both sides read within a second…
 pub const COMPARED_RANGE_BYTES: u64 = 8 * MIB as u64;
 /// …or after this many documents, which take as long if they are small.

@@ -342,6 +342,9 @@ pub struct TimelineRange {
     pub incarnation: Incarnation,
     /// The positions.
     pub range: Range,
+    /// Whether some documents are lost at these positions. All others can be restored.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub damaged: bool,
 }
 
 /// The point in time to restore.
@@ -423,6 +426,10 @@ pub struct RestoreRequest {
     /// and options that it does not know are replaced.
     #[serde(default, skip_serializing_if = "is_false")]
     pub allow_older_target: bool,
+    /// Whether ranges of documents that a damaged backup has lost are left out and listed. Otherwise a restore that needs
+    /// one fails.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub skip_damaged: bool,
 }
 
 impl RestoreRequest {
@@ -440,6 +447,7 @@ impl RestoreRequest {
             no_expiry: false,
             drop: false,
             allow_older_target: false,
+            skip_damaged: false,
         }
     }
 }
@@ -497,6 +505,9 @@ pub struct RestorePlanView {
     #[serde(default)]
     #[serde(rename = "notes")]
     pub remarks: Vec<String>,
+    /// Ranges of documents that are known to be lost, and that `skip_damaged` leaves out, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<String>,
     /// Collections that are dropped at the target.
     #[serde(default)]
     pub dropped: Vec<String>,

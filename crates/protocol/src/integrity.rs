@@ -200,6 +200,9 @@ pub struct DamageView {
     pub snapshots: Vec<SnapshotId>,
     /// Whether the current image of the data needs the object, too.
     pub head: bool,
+    /// The documents that are lost, by collection and range of `_id`, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<String>,
 }
 
 /// The progress of the daily scrub. A cycle reads all stored data once, a part of it each day.

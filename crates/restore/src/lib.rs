@@ -23,5 +23,6 @@ pub mod past;
 pub mod plan;
 pub mod rebuild;
 pub mod routing;
+pub mod skipping;
 pub mod source;
 pub mod timeseries;

@@ -443,7 +443,13 @@ impl PointInTimeData {
             let mut rows = self.rows(collection.uuid, None).await?;
             let mut documents = Vec::new();
             loop {
-                let batch = rows.next_batch().await?;
+                let batch = match rows.next_batch().await {
+                    Err(lost @ SourceFault::Lost { .. }) => {
+                        held = held.with_loss(collection.uuid, lost);
+                        continue;
+                    }
+                    batch => batch?,
+                };
                 if batch.is_empty() {
                     break;
                 }

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
+use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace};
 
 use crate::definitions;
@@ -103,6 +104,14 @@ pub enum SourceFault {
         /// What is wrong with the document.
         detail: String,
     },
+    /// A block with documents is damaged or missing.
+    #[error("{range} are lost, since the backup is damaged ({cause}); `restore --skip-damaged` restores the rest")]
+    Lost {
+        /// The documents.
+        range: Box<LostRange>,
+        /// What is wrong with the block.
+        cause: String,
+    },
     /// The store does not answer or is full. Reading can continue once that has changed.
     #[error("the backup cannot be read at present: {0}")]
     Away(String),
@@ -114,7 +123,8 @@ pub enum SourceFault {
 /// Reads the documents of one collection in batches.
 #[async_trait]
 pub trait Rows: Send {
-    /// The next documents. An empty batch means the end of the collection.
+    /// The next documents. An empty batch means the end of the collection. After [`SourceFault::Lost`], the rows of one
+    /// replica set go on behind that range.
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault>;
 }
 
@@ -135,12 +145,14 @@ pub trait Source: Send + Sync {
 const VIEWS_MAX: usize = 100_000;
 
 /// The views of all databases.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct Views {
     /// The views that can be read.
     pub views: Vec<PointInTimeView>,
     /// Descriptions, for people, of the views whose definition is malformed.
     pub unreadable: Vec<String>,
+    /// The databases of which some views are lost, each with its [`SourceFault::Lost`].
+    pub lost: Vec<(String, SourceFault)>,
 }
 
 /// Reads the views of all databases.
@@ -157,7 +169,13 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
         };
         let mut rows = source.rows(collection.uuid, None).await?;
         loop {
-            let batch = rows.next_batch().await?;
+            let batch = match rows.next_batch().await {
+                Err(lost @ SourceFault::Lost { .. }) => {
+                    found.lost.push((collection.namespace.db.clone(), lost));
+                    break;
+                }
+                batch => batch?,
+            };
             if batch.is_empty() {
                 break;
             }
@@ -188,6 +206,8 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
 pub struct InMemoryCollections {
     /// The documents are `None` if only the definition is known.
     collections: Vec<(PointInTimeCollection, Option<Vec<Bytes>>)>,
+    /// The [`SourceFault::Lost`] that a reader of a collection gets before its documents.
+    lost: Vec<(CollectionUuid, SourceFault)>,
 }
 
 impl InMemoryCollections {
@@ -201,6 +221,12 @@ impl InMemoryCollections {
         self
     }
 
+    /// Records that a range of a collection is lost.
+    pub fn with_loss(mut self, collection: CollectionUuid, lost: SourceFault) -> Self {
+        self.lost.push((collection, lost));
+        self
+    }
+
     /// Adds a collection whose documents cannot be read.
     pub fn with_definition(mut self, collection: PointInTimeCollection) -> Self {
         self.collections.push((collection, None));
@@ -210,12 +236,16 @@ impl InMemoryCollections {
 
 struct InMemoryRows<'a> {
     documents: &'a [Bytes],
+    lost: Vec<&'a SourceFault>,
     next: usize,
 }
 
 #[async_trait]
 impl Rows for InMemoryRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+        if let Some(lost) = self.lost.pop() {
+            return Err(lost.clone());
+        }
         let end = self.documents.len().min(self.next + InMemoryCollections::BATCH);
         let batch = (self.next..end)
             .map(|n| Row {
@@ -247,8 +277,10 @@ impl Source for InMemoryCollections {
             Some(key) => u64::from_be_bytes(*key) as usize + 1,
             None => 0,
         };
+        let lost = self.lost.iter().rev().filter(|(of, _)| *of == uuid);
         Ok(Box::new(InMemoryRows {
             documents,
+            lost: lost.map(|(_, lost)| lost).collect(),
             next: next.min(documents.len()),
         }))
     }

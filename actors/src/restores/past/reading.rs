@@ -264,12 +264,14 @@ impl Reading {
 
     /// Whether an error may come from the stores, and an image has expired since it was opened.
     fn is_from_expiry(&self, refusal: &Refusal) -> bool {
-        matches!(refusal.kind, RefusalKind::Internal | RefusalKind::NotFound)
-            && self
-                .opened
-                .lock()
-                .iter()
-                .any(|(set, base)| image_ref(set, base).is_err())
+        matches!(
+            refusal.kind,
+            RefusalKind::Internal | RefusalKind::NotFound | RefusalKind::NotRestorable
+        ) && self
+            .opened
+            .lock()
+            .iter()
+            .any(|(set, base)| image_ref(set, base).is_err())
     }
 
     /// Adds the likely cause to such an error.

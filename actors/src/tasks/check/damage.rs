@@ -3,8 +3,8 @@
 //! Damage counts only if the control state of that moment still names something that needs the object.
 //!
 //! - **Repair.** Blocks that are in memory, in another pack, or readable in their place are written again. Then the
-//!   damaged pack is condemned and deleted. If any block is lost, the pack stays, and no groom touches it. A pack with
-//!   an unreadable index is deleted if no image misses a block.
+//!   damaged pack is condemned and deleted. If an image needs a lost block, the pack stays, and no groom touches it. A
+//!   pack with an unreadable index is deleted if no image misses a block.
 //! - **Copies.** If a block is stored twice, it is read from where it was written last, since that copy was made from
 //!   verified bytes, and otherwise from any other copy that is whole.
 //! - **Lost blocks.** A lost block counts as absent when it is written again, also after a restart, which looks at
@@ -12,25 +12,25 @@
 //!   that finds the damage (`ReplicaSetContext::images`).
 //! - **The head.** Blocks that only the head needs are rebuilt: an image that needs lost blocks is refused, and the
 //!   head starts again from its last image.
-//! - **Lasting damage.** The control state records the object, the kind of damage, and the snapshots. No restore begins
-//!   with those snapshots, with a damaged recovery image, or with lost stretches of oplog. A snapshot of a damaged head
-//!   counts as damaged until a check finds it whole.
+//! - **Lasting damage.** The control state records the object, the kind of damage, the snapshots, and the ranges of
+//!   documents. A restore prefers a whole image, and otherwise fails only if it needs such a range. None replays a lost
+//!   stretch of oplog. A snapshot of a damaged head counts as damaged until a check finds it whole.
 //!
-//! Nothing is fetched from the source again, since the oplog has only changes. If a block of unchanged documents is
-//! lost, the deployment needs a resync.
+//! `source/healing.rs` reads the ranges that the head has lost from the source again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_cluster::Command;
 use headwater_cluster::integrity::{Damage, DamageKind};
-use headwater_head::Image;
-use headwater_head::inspect::needs;
-use headwater_model::{BlockId, SnapshotId};
+use headwater_cluster::{Command, Level, Restore, RestoreState, checkpoints};
+use headwater_head::loss::{ImageLoss, Known, Survey};
+use headwater_head::{Image, LostRange};
+use headwater_model::{BlockId, Phase, SnapshotId, limits};
 use headwater_store::blocks::Blocks;
 
 use super::finding::Finding;
 use super::living::living_images;
+use crate::base::encryption::key_of;
 use crate::base::submit::submit;
 use crate::base::worker::Fault;
 use crate::replica_set::ReplicaSetContext;
@@ -52,22 +52,37 @@ pub(super) async fn repair_or_record(
     mut finding: Finding,
     is_partial: bool,
 ) -> Result<RecordedDamage, Fault> {
-    if matches!(finding.kind, DamageKind::Blocks | DamageKind::PackIndex)
-        && let Some(how) = repair(set, &mut finding).await?
-    {
-        let text = format!("{}: {}; {how}", finding.object, finding.detail);
-        tracing::error!("damage, repaired: {text}");
-        clear_damage(set, &finding.object).await?;
-        return Ok(RecordedDamage { text, repaired: true });
+    if let Some(repaired) = repaired(set, &mut finding).await? {
+        return Ok(repaired);
     }
     // An image that is being written now either sees which blocks are lost, or is seen here.
     let _no_new_image = set.images.write().await;
-    let (mut snapshots, mut head) = match &finding.needed {
-        Some(needed) => (needed.snapshots.clone(), needed.head),
-        None if finding.lost.is_empty() => (BTreeSet::new(), false),
-        None => affected_snapshots(set, &finding.lost).await?,
+    let Affected {
+        mut snapshots,
+        mut head,
+        ranges,
+        unreadable,
+        is_unsure,
+    } = match &finding.needed {
+        Some(needed) => Affected {
+            snapshots: needed.snapshots.clone(),
+            head: needed.head,
+            ..Affected::default()
+        },
+        None if finding.lost.is_empty() => Affected::default(),
+        None => affected(set, &finding.lost).await?,
     };
     let (state, record) = set.record()?;
+    // An initial sync needs blocks that no image refers to yet.
+    let is_needed = head || is_unsure || !snapshots.is_empty() || record.phase != Phase::Complete;
+    let store = set.repository.blocks();
+    if !is_needed && !finding.lost.is_empty() && finding.lost.is_subset(&store.blocks_in(&finding.object)) {
+        store.give_up(&std::mem::take(&mut finding.lost));
+        if let Some(repaired) = repaired(set, &mut finding).await? {
+            return Ok(repaired);
+        }
+    }
+    let ranges = listed(ranges, key_of(&set.ctx, set.id.deployment()).is_some());
     let known = state
         .integrity_of(&set.id)
         .and_then(|known| known.damage.get(&finding.object));
@@ -77,7 +92,8 @@ pub(super) async fn repair_or_record(
         head |= known.head;
         blocks = blocks.max(known.blocks);
     }
-    let text = describe(&finding, &snapshots, head);
+    let text = describe(&finding, &snapshots, head, &ranges);
+    let has_ranges = state.level >= Level::THIRD;
     tracing::error!("damage: {text}");
     let command = Command::ReportDamage {
         set: set.id.clone(),
@@ -91,10 +107,26 @@ pub(super) async fn repair_or_record(
             snapshots,
             head,
             oplog: finding.oplog,
+            ranges: if has_ranges { ranges } else { Vec::new() },
+            unreadable: if has_ranges { unreadable } else { BTreeSet::new() },
         },
     };
     submit(&set.ctx.control, command).await?;
     Ok(RecordedDamage { text, repaired: false })
+}
+
+/// Repairs a pack, and clears its damage. `None` if something stays lost.
+async fn repaired(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<RecordedDamage>, Fault> {
+    if !finding.kind.is_of_blocks() {
+        return Ok(None);
+    }
+    let Some(how) = repair(set, finding).await? else {
+        return Ok(None);
+    };
+    let text = format!("{}: {}; {how}", finding.object, finding.detail);
+    tracing::error!("damage, repaired: {text}");
+    clear_damage(set, &finding.object).await?;
+    Ok(Some(RecordedDamage { text, repaired: true }))
 }
 
 /// Writes blocks again that other copies still have. Returns a description if nothing is lost any more; otherwise the
@@ -162,29 +194,67 @@ pub(super) async fn clear_damage(set: &Arc<ReplicaSetContext>, object: &str) -> 
     Ok(())
 }
 
-/// The snapshots that need one of these blocks, and whether the head needs one.
-async fn affected_snapshots(
-    set: &Arc<ReplicaSetContext>,
-    lost: &BTreeSet<BlockId>,
-) -> Result<(BTreeSet<SnapshotId>, bool), Fault> {
-    let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
-    let (mut snapshots, mut head) = (BTreeSet::new(), false);
-    let (state, _) = set.record()?;
-    for ((incarnation, name), needed) in living_images(&state, &set.id) {
-        // An image with an unreadable manifest is a finding of its own.
-        let Ok(bytes) = manifest(set, incarnation, &name).await else {
-            continue;
-        };
-        let Ok(image) = Image::decode(&bytes) else { continue };
-        if needs(&blocks, &image, lost).await? {
-            snapshots.extend(needed.snapshots);
-            head |= needed.head;
-        }
-    }
-    Ok((snapshots, head))
+/// What lost blocks cost.
+#[derive(Default)]
+struct Affected {
+    snapshots: BTreeSet<SnapshotId>,
+    /// Whether the recovery image needs one.
+    head: bool,
+    ranges: Vec<LostRange>,
+    /// See [`Damage::unreadable`].
+    unreadable: BTreeSet<String>,
+    /// Whether an image was not looked at: its manifest is damaged, or only a restore or a checkpoint keeps it.
+    is_unsure: bool,
 }
 
-fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool) -> String {
+async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, Fault> {
+    let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
+    let mut survey = Survey::new(blocks, |id| if lost.contains(&id) { Known::Lost } else { Known::Whole });
+    let (state, _) = set.record()?;
+    let is_restored = |restore: &Restore| restore.state == RestoreState::Running && restore.uses.contains_key(&set.id);
+    let mut affected = Affected {
+        is_unsure: state.restores.values().any(is_restored) || checkpoints::images(&state, &set.id).is_some(),
+        ..Affected::default()
+    };
+    for ((incarnation, name), needed) in living_images(&state, &set.id) {
+        // An image with an unreadable manifest is a finding of its own.
+        let Some(image) = manifest(set, incarnation, &name)
+            .await
+            .ok()
+            .and_then(|bytes| Image::decode(&bytes).ok())
+        else {
+            affected.is_unsure = true;
+            continue;
+        };
+        match survey.image(&image).await? {
+            loss if loss.is_nothing() => continue,
+            ImageLoss::Ranges(ranges) => affected.ranges = LostRange::joined([affected.ranges, ranges].concat()),
+            ImageLoss::Everything if affected.unreadable.len() < limits::DAMAGE_KEPT_PER_SET => {
+                _ = affected.unreadable.insert(name)
+            }
+            ImageLoss::Everything => {}
+        }
+        affected.snapshots.extend(needed.snapshots);
+        affected.head |= needed.head;
+    }
+    Ok(affected)
+}
+
+/// The first ranges, as text. Findings and alerts are not encrypted, so they have no `_id` of a deployment that is.
+fn listed(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
+    let line = |range: LostRange| match is_encrypted {
+        true => format!("{}: some documents", range.namespace),
+        false => range.to_string(),
+    };
+    let mut lines: Vec<String> = ranges.into_iter().map(line).collect();
+    lines.dedup();
+    if let more @ 1.. = lines.split_off(lines.len().min(limits::LOST_RANGES_KEPT)).len() {
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}
+
+fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ranges: &[String]) -> String {
     let Finding { object, detail, .. } = finding;
     let mut concerned: Vec<String> = snapshots.iter().map(ToString::to_string).collect();
     if head {
@@ -198,7 +268,12 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool) -> 
         (None, true) => "no snapshot needs it".to_owned(),
         (None, false) => format!("needed by {}", concerned.join(", ")),
     };
-    format!("{object}: {detail}; {concerned}")
+    let lost = match ranges {
+        [] => String::new(),
+        [only] => format!("; lost: {only}"),
+        [first, ..] => format!("; lost: {first}, and more"),
+    };
+    format!("{object}: {detail}{lost}; {concerned}")
 }
 
 /// Handles damaged blocks that readers found in daily work like those that a check finds.

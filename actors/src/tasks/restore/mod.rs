@@ -192,6 +192,9 @@ impl Work for RestoreWork {
             }
             Err(RestoreError::Final(text)) => (RestoreState::Failed, Some(text), Loaded::default()),
         };
+        for line in reporter.skipped.lines() {
+            tracing::warn!(restore = id, "{line}");
+        }
         for remark in loaded.left_out.iter().chain(&loaded.remarks) {
             tracing::info!(restore = id, "{remark}");
         }
@@ -250,7 +253,7 @@ async fn carry_out(
     let ended = match &kept.request.to {
         Destination::Archive => return Err(RestoreError::Final("it has no server to go to".into())),
         Destination::Uri(uri) => {
-            let (source, version) = source_of(&set, id, &restore).await?;
+            let (source, version) = source_of(&set, id, &restore, &reporter.skipped).await?;
             let chosen = chosen(&*source, &kept.request).await?;
             reporter.expect(chosen.bytes());
             let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&set, &kept, &version));
@@ -259,7 +262,7 @@ async fn carry_out(
         Destination::Cluster(targets) => {
             let scratch = crate::replica_set::scratch::scratch(&set, id).await;
             let scratch = scratch.map_err(Refusal::from)?;
-            let opened = open_whole(&set, &kept.request, &restore, scratch).await?;
+            let opened = open_whole(&set, &kept.request, &restore, scratch, &reporter.skipped).await?;
             let (old, version) = opened.into_old_cluster(&kept.request).await?;
             reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
             let new = new_cluster(set.id.set(), targets, begun, &reporter).await?;

@@ -10,6 +10,7 @@ use headwater_cluster::restores::{end_time, kept_remarks};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_protocol::agent::Refusal;
 use headwater_restore::load::{Cursor, Loaded, Observer, Step};
+use headwater_restore::skipping::Skipped;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -25,6 +26,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct ProgressReporter {
     set: Arc<ReplicaSetContext>,
     id: u64,
+    /// What this attempt has left out for damage.
+    pub(super) skipped: Skipped,
+    /// What earlier attempts have left out: this one does not read those ranges again.
+    skipped_before: Vec<String>,
     reported: Arc<Mutex<ReportedProgress>>,
     /// Locked while a report is submitted, so that an older report never arrives after a newer one.
     in_order: Arc<tokio::sync::Mutex<()>>,
@@ -41,6 +46,8 @@ impl ProgressReporter {
         ProgressReporter {
             set,
             id,
+            skipped: Skipped::default(),
+            skipped_before: restore.left_out.clone(),
             reported: Arc::new(Mutex::new(ReportedProgress {
                 progress: restore.progress(),
                 last: None,
@@ -62,6 +69,13 @@ impl ProgressReporter {
         !self.lock().progress.cursor_json.is_empty()
     }
 
+    /// What all attempts have left out for damage.
+    fn lost(&self) -> Vec<String> {
+        let mut lines = self.skipped.lines();
+        lines.retain(|line| !self.skipped_before.contains(line));
+        [self.skipped_before.clone(), lines].concat()
+    }
+
     /// The final progress of the restore.
     pub(super) fn ended(&self, state: RestoreState, error: Option<String>, loaded: &Loaded) -> RestoreProgress {
         let mut progress = self.lock().progress.clone();
@@ -71,7 +85,7 @@ impl ProgressReporter {
         (progress.left_out, progress.remarks) = match self.set.ctx.control.state().level < Level::SECOND {
             // Nodes of the first release have no field for what was left out, so it is added to the remarks.
             true => kept_remarks(&[], &[&loaded.left_out[..], &loaded.remarks].concat()),
-            false => kept_remarks(&loaded.left_out, &loaded.remarks),
+            false => kept_remarks(&[self.lost(), loaded.left_out.clone()].concat(), &loaded.remarks),
         };
         if state == RestoreState::Finished {
             progress.step = "finished".to_owned();
@@ -145,6 +159,12 @@ fn lock(reported: &Mutex<ReportedProgress>) -> MutexGuard<'_, ReportedProgress> 
 #[async_trait]
 impl Observer for ProgressReporter {
     async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
+        // The cursor may have passed a lost range, which no later attempt would meet.
+        let (lost, _) = kept_remarks(&self.lost(), &[]);
+        if self.lock().progress.left_out != lost {
+            self.lock().progress.left_out = lost;
+            self.submit().await.map_err(|refusal| refusal.message)?;
+        }
         let cursor_json = cursors::keep(&self.set, self.id, cursor).await?;
         self.lock().progress.cursor_json = cursor_json;
         self.submit().await.map_err(|r| r.message)

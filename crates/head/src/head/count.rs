@@ -40,8 +40,9 @@ fn evict_oldest(options: &[u8], count: &mut Count) {
 impl Head {
     /// Counts a collection's documents, without reading those that did not change since its bottom layer was written.
     ///
-    /// `documents` is exact, unless reading the changes would take too long ([`limits::COUNT_CHANGES_MAX`]). For a
-    /// capped collection it always is, and `bytes` too. If a head only counts the documents and does not keep them,
+    /// `documents` is exact, unless reading the changes would take too long ([`limits::COUNT_CHANGES_MAX`]) or
+    /// meets a lost block. Of a whole capped collection it always is, and `bytes` too.
+    /// If a head only counts the documents and does not keep them,
     /// `bytes` is an estimate, and so is `documents` if a capped collection lost some without a log entry.
     pub async fn count(&self, uuid: CollectionUuid) -> Result<Count, HeadError> {
         let collection = self.collections.get(&uuid).ok_or(HeadError::UnknownCollection(uuid))?;
@@ -76,14 +77,22 @@ impl Head {
         let tables = collection.frozen.iter().map(|table| table.len()).sum::<usize>() + collection.active.len();
         let newer = layers.iter().skip(usize::from(has_bottom));
         let changes = newer.map(|layer| layer.root.records).sum::<u64>() + tables as u64;
+        let estimate = Count {
+            documents: collection.documents(),
+            bytes: collection.bytes(),
+            is_exact: false,
+        };
         if changes > limits::COUNT_CHANGES_MAX && !collection.is_capped() {
-            let (documents, bytes) = (collection.documents(), collection.bytes());
-            return Ok(Count {
-                documents,
-                bytes,
-                is_exact: false,
-            });
+            return Ok(estimate);
         }
+        match self.count_merged(collection, has_bottom).await {
+            // The loss matters to a reader of those documents only.
+            Err(error) if error.is_loss() => Ok(estimate),
+            counted => counted,
+        }
+    }
+
+    async fn count_merged(&self, collection: &Collection, has_bottom: bool) -> Result<Count, HeadError> {
         let mut merge = scan::merged(&self.blocks, collection, None);
         let mut count = Count {
             is_exact: true,

@@ -1,5 +1,6 @@
 //! The head's part in a repair; see [`crate::repair`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,10 +11,11 @@ use headwater_oplog::record::Record;
 use headwater_protocol::agent::CollectionMeta;
 
 use super::Head;
-use crate::collection::{Definition, is_capped};
+use crate::collection::{Definition, Layer, is_capped};
 use crate::error::{HeadError, HeadFault};
 use crate::repair::Repair;
 use crate::scan::Lookup;
+use crate::tree;
 
 impl Head {
     /// Begins a repair without corrections, in place of any earlier one.
@@ -39,10 +41,56 @@ impl Head {
         Lookup::new(&self.blocks, self.known(uuid)?, keys)
     }
 
+    /// Runs a read for a repair. The scans and lookups that it makes take the subtrees for empty that the repair omits.
+    pub fn as_if_without<T>(&mut self, repair: &Repair, read: impl FnOnce(&Head) -> T) -> T {
+        let Some((uuid, lost)) = repair.0.lock().omitted.clone() else {
+            return read(self);
+        };
+        let omit = |head: &mut Head, lost| {
+            if let Some(collection) = head.collections.get_mut(&uuid) {
+                collection.omitted = lost;
+            }
+        };
+        omit(self, Some(lost));
+        let answer = read(self);
+        omit(self, None);
+        answer
+    }
+
+    /// Removes the lost subtrees that a repair replaces, and returns their collections. [`Head::apply_repair`] must follow; a
+    /// head that does not get there lacks documents, and must not be used.
+    pub async fn remove_replaced(&mut self, repair: &Repair) -> Result<Vec<CollectionUuid>, HeadError> {
+        let replaced = repair.0.lock().replaced.clone();
+        for (uuid, blocks) in &replaced {
+            let Some(collection) = self.collections.get_mut(uuid) else {
+                continue;
+            };
+            // The same records give the same block, so one may have been written again since, as a part of any layer.
+            let mut lost = BTreeSet::new();
+            for id in blocks {
+                match self.blocks.get(*id).await.map_err(HeadError::from) {
+                    Err(error) if error.is_loss() => _ = lost.insert(*id),
+                    read => _ = read?,
+                }
+            }
+            let mut layers = Vec::new();
+            for layer in &collection.layers {
+                let root = tree::without(&self.blocks, &layer.root, &lost).await?;
+                layers.extend(root.map(|root| Layer {
+                    root,
+                    plain: layer.plain,
+                }));
+            }
+            (collection.layers, collection.surveyed) = (layers, 0);
+        }
+        Ok(replaced.into_keys().collect())
+    }
+
     /// Lets all corrections take effect at the head's position; [`Head::is_followed_by`] must hold. No oplog entry has
     /// these changes, so only an image preserves them.
     pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), HeadFault> {
         let corrections = std::mem::take(&mut *repair.0.lock());
+        repair.0.lock().omitted = corrections.omitted;
         for (uuid, definition) in corrections.definitions {
             match definition {
                 Some(definition) => self.define(&definition),

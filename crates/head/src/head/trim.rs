@@ -68,8 +68,11 @@ impl Head {
         };
         let id = bson::rawdoc! { "_id": Compatibility::ID };
         let key = DocumentKey::of_document(id.as_bytes()).map_err(|fault| unusable(versions, &fault))?;
-        let Some(record) = scan::known(&self.blocks, versions, &key).await? else {
-            return Ok(());
+        let record = match scan::known(&self.blocks, versions, &key).await {
+            Ok(Some(record)) => record,
+            // The version of the image says nearly as much, and this one block must not cost every collection.
+            Ok(None) | Err(HeadError::Lost { .. }) => return Ok(()),
+            Err(error) => return Err(error),
         };
         if let ResolvedRecord::Document { doc, .. } = stack::settled(versions.uuid(), &key.0, record)? {
             let source = self.interpreter.source().with_compatibility(Compatibility::of(&doc));

@@ -6,6 +6,7 @@ use headwater_store::memory_blocks::MemoryBlocks;
 use super::*;
 use crate::build::{Builder, SlicePayload};
 use crate::head::{Begin, Head};
+use crate::loss::{Known, Survey};
 use crate::test_support::{at, block_on, raw, uuid};
 
 async fn image(memory: &Arc<MemoryBlocks>, from: i32) -> Image {
@@ -84,11 +85,11 @@ fn any_block_that_is_lost_is_found_and_charged_to_the_images_that_need_it() {
             inspection.image(&blocks, &one).await.unwrap();
             let found: Vec<_> = inspection.faults.iter().map(|fault| fault.id).collect();
             assert_eq!(found, [id], "level {level}");
-            let lost = BTreeSet::from([id]);
-            assert!(needs(&blocks, &one, &lost).await.unwrap());
+            let mut survey = Survey::new(blocks.clone(), |of| if of == id { Known::Lost } else { Known::Whole });
+            assert!(!survey.image(&one).await.unwrap().is_nothing());
             let mut other = Inspection::default();
             other.image(&blocks, &two).await.unwrap();
-            assert_eq!(needs(&blocks, &two, &lost).await.unwrap(), !other.faults.is_empty());
+            assert_eq!(survey.image(&two).await.unwrap().is_nothing(), other.faults.is_empty());
             memory.put(raw).await.unwrap();
         }
     });

@@ -1,10 +1,11 @@
 //! Reading a tree in order; only the subtrees that the caller asks for are read.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
-use headwater_model::limits;
+use headwater_model::{BlockId, limits};
 use headwater_store::blocks::Blocks;
 
 use super::Root;
@@ -19,6 +20,8 @@ pub struct Cursor {
     from: Option<Bytes>,
     path: Vec<Open>,
     ahead: Option<Box<ReadAhead>>,
+    /// Subtrees that count as empty.
+    omitted: Option<Arc<BTreeSet<BlockId>>>,
 }
 
 /// The next item of a cursor.
@@ -35,6 +38,19 @@ pub enum Position<'a> {
     },
     /// The end of the tree.
     End,
+}
+
+/// The place of a subtree that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hole {
+    /// Its block.
+    pub block: BlockId,
+    /// The last key before it; `None` at the begin of the tree.
+    pub after: Option<Bytes>,
+    /// Its last key.
+    pub until: Bytes,
+    /// The number of its records.
+    pub records: u64,
 }
 
 enum Open {
@@ -61,6 +77,7 @@ impl Cursor {
             from,
             path,
             ahead: None,
+            omitted: None,
         }
     }
 
@@ -68,6 +85,38 @@ impl Cursor {
     pub fn reading_ahead(self) -> Self {
         let ahead = Some(Box::default());
         Cursor { ahead, ..self }
+    }
+
+    /// Takes the subtrees with these blocks for empty, without reading them.
+    pub fn omitting(self, omitted: Option<Arc<BTreeSet<BlockId>>>) -> Self {
+        Cursor { omitted, ..self }
+    }
+
+    /// The place of the next subtree, for a caller that could not open it.
+    pub fn hole(&self) -> Option<Hole> {
+        let Position::Subtree { entry, .. } = self.position() else {
+            return None;
+        };
+        // A node above the last has moved past the child that is open.
+        let before = |(above, open): (usize, &Open)| match open {
+            Open::Interior { node, at } => Some(node.children[at.checked_sub(1 + above.min(1))?].last.clone()),
+            Open::Leaf { .. } => None,
+        };
+        Some(Hole {
+            block: entry.id,
+            after: self.path.iter().rev().enumerate().find_map(before),
+            until: entry.last.clone(),
+            records: entry.records,
+        })
+    }
+
+    /// Moves past all records up to and including this key, without reading a block.
+    pub fn skip_through(&mut self, key: &Bytes) {
+        while self.bound().is_some_and(|bound| bound <= *key) {
+            self.skip();
+        }
+        let next = Bytes::from([&key[..], &[0]].concat());
+        self.from = self.from.take().max(Some(next));
     }
 
     /// The next item.
@@ -112,6 +161,10 @@ impl Cursor {
             return Ok(());
         };
         let (level, id) = (node.level - 1, node.children[*at].id);
+        if self.omitted.as_ref().is_some_and(|omitted| omitted.contains(&id)) {
+            self.skip();
+            return Ok(());
+        }
         let fault = |fault| HeadError::Node { id, fault };
         if self.path.len() > limits::TREE_MAX_LEVELS {
             return Err(fault(NodeFault::TooDeep));
@@ -147,6 +200,19 @@ impl Cursor {
         Ok(())
     }
 
+    /// The value of exactly this key, which must not be below that of an earlier call.
+    pub async fn find(&mut self, key: &[u8]) -> Result<Option<Bytes>, HeadError> {
+        loop {
+            match self.position() {
+                Position::Record(found) if found < key => self.skip(),
+                Position::Record(found) if found == key => return Ok(self.record().map(|(_, value)| value)),
+                Position::Subtree { entry, .. } if entry.last[..] < *key => self.skip(),
+                Position::Subtree { .. } => self.open().await?,
+                Position::Record(_) | Position::End => return Ok(None),
+            }
+        }
+    }
+
     fn leave_ended(&mut self) {
         while self.path.last().is_some_and(|open| match open {
             Open::Leaf { leaf, at } => *at >= leaf.len(),
@@ -155,14 +221,4 @@ impl Cursor {
             self.path.pop();
         }
     }
-}
-
-/// The value stored under exactly this key.
-pub async fn find(blocks: Arc<dyn Blocks>, root: Option<&Root>, key: &Bytes) -> Result<Option<Bytes>, HeadError> {
-    let mut cursor = Cursor::new(blocks, root, Some(key.clone()));
-    cursor.descend().await?;
-    Ok(cursor
-        .record()
-        .filter(|(found, _)| found == key)
-        .map(|(_, value)| value))
 }

@@ -126,10 +126,13 @@ fn a_tree_gives_back_its_records_from_any_key_on() {
         );
     }
     assert_eq!(
-        block_on(find(blocks.clone(), Some(&root), &key(70))).unwrap(),
+        block_on(Cursor::new(blocks.clone(), Some(&root), None).find(&key(70))).unwrap(),
         Some(records[&key(70)].clone())
     );
-    assert_eq!(block_on(find(blocks.clone(), Some(&root), &key(71))).unwrap(), None);
+    assert_eq!(
+        block_on(Cursor::new(blocks.clone(), Some(&root), None).find(&key(71))).unwrap(),
+        None
+    );
 }
 
 #[test]

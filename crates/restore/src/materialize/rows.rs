@@ -1,10 +1,10 @@
 //! Reads the documents of a collection in the order in which a restore gives them: by key, or in the order of insertion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use headwater_head::{Head, HeadError, Scan};
+use headwater_head::{Head, HeadError, Scan, Scanned};
 use headwater_model::{CollectionUuid, limits};
 use headwater_store::objects::StoreError;
 
@@ -18,8 +18,18 @@ pub(super) fn backup(e: HeadError) -> SourceFault {
         HeadError::Store(e @ (StoreError::Unavailable { .. } | StoreError::Full(_))) => {
             SourceFault::Away(e.to_string())
         }
+        HeadError::Lost { range, cause } => SourceFault::Lost { range, cause },
         other => SourceFault::Backup(other.to_string()),
     }
+}
+
+/// The next documents of a scan. After a lost range, the next call goes on behind it.
+async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceFault> {
+    let batch = scan.next_batch().await;
+    if let Err(HeadError::Lost { range, .. }) = &batch {
+        scan.skip(range);
+    }
+    batch.map_err(backup)
 }
 
 /// Reads documents in the order of keys.
@@ -39,7 +49,7 @@ impl KeyedRows {
 impl Rows for KeyedRows {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
         loop {
-            let batch = self.scan.next_batch().await.map_err(backup)?;
+            let batch = next_batch(&mut self.scan).await?;
             let ended = batch.is_empty();
             let rows: Vec<_> = batch
                 .into_iter()
@@ -63,6 +73,8 @@ pub(super) struct CappedRows<'a> {
     uuid: CollectionUuid,
     last: Option<InsertionKey>,
     waiting: BTreeMap<InsertionKey, Bytes>,
+    /// The lost ranges that the last scan has met, and that were not reported yet.
+    lost: VecDeque<SourceFault>,
     ended: bool,
     budget: usize,
 }
@@ -76,6 +88,7 @@ impl<'a> CappedRows<'a> {
             uuid,
             last,
             waiting: BTreeMap::new(),
+            lost: VecDeque::new(),
             ended: false,
             budget: CAPPED_BYTES,
         }
@@ -86,12 +99,18 @@ impl<'a> CappedRows<'a> {
         CappedRows { budget, ..self }
     }
 
-    async fn scan_once(&mut self) -> Result<(), HeadError> {
-        let mut scan = self.head.scan(self.uuid, None)?;
+    async fn scan_once(&mut self) -> Result<(), SourceFault> {
+        let mut scan = self.head.scan(self.uuid, None).map_err(backup)?;
         let mut bytes = 0;
         self.ended = true;
         loop {
-            let batch = scan.next_batch().await?;
+            let batch = match next_batch(&mut scan).await {
+                Err(lost @ SourceFault::Lost { .. }) => {
+                    self.lost.push_back(lost);
+                    continue;
+                }
+                batch => batch?,
+            };
             if batch.is_empty() {
                 return Ok(());
             }
@@ -117,7 +136,10 @@ impl<'a> CappedRows<'a> {
 impl Rows for CappedRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
         if self.waiting.is_empty() && !self.ended {
-            self.scan_once().await.map_err(backup)?;
+            self.scan_once().await?;
+        }
+        if let Some(lost) = self.lost.pop_front() {
+            return Err(lost);
         }
         let mut rows = Vec::new();
         let mut bytes = 0;

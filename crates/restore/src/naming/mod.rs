@@ -131,6 +131,16 @@ impl Selection {
         Ok(Selection { exclude, ..self })
     }
 
+    /// Whether a view of this database could be restored, whatever its name. `collections` are the names that are no views.
+    pub fn may_include_views_of(&self, db: &str, collections: &[Namespace]) -> bool {
+        let is_collection = |pattern: &Pattern| {
+            pattern.names_one_collection() && collections.iter().any(|name| name.db == db && pattern.matches(name))
+        };
+        let may_match = |pattern: &Pattern| pattern.reaches_into(db) && !is_collection(pattern);
+        (self.include.is_empty() || self.include.iter().any(may_match))
+            && !self.exclude.iter().any(|pattern| pattern.covers(db))
+    }
+
     fn includes(&self, namespace: &Namespace) -> bool {
         let any = |patterns: &[Pattern]| patterns.iter().any(|p| p.matches(namespace));
         (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)

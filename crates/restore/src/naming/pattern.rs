@@ -84,6 +84,21 @@ impl Pattern {
         self.with_captures(namespace, |_| ()).is_some()
     }
 
+    /// Whether the pattern can match a name in this database.
+    pub fn reaches_into(&self, db: &str) -> bool {
+        self.db.as_ref().is_none_or(|glob| glob.captures(db).is_some())
+    }
+
+    /// Whether the pattern matches one name at most in each database.
+    pub fn names_one_collection(&self) -> bool {
+        self.db.is_some() && self.rest.stars() == 0
+    }
+
+    /// Whether the pattern matches every name in this database.
+    pub fn covers(&self, db: &str) -> bool {
+        self.reaches_into(db) && self.rest.literals.iter().all(String::is_empty)
+    }
+
     fn with_captures<T>(&self, namespace: &Namespace, f: impl FnOnce(&[&str]) -> T) -> Option<T> {
         match &self.db {
             Some(db) => {

@@ -158,6 +158,9 @@ impl Dataset {
         }
         for member in &self.members {
             let found = views(&**member).await.map_err(Refusal::internal)?;
+            if let Some((_, lost)) = found.lost.iter().find(|(db, _)| *db == name.db) {
+                return Err(Refusal::new(RefusalKind::NotRestorable, lost.to_string()));
+            }
             if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
                 return Err(Refusal::invalid(format!(
                     "{name} is a view or a time series; its data are in {}.{}, and `headwater open` computes views",

@@ -94,6 +94,7 @@ fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
 fn unreadable(error: HeadError) -> Refusal {
     match error {
         HeadError::Store(error) => error.into(),
+        lost @ HeadError::Lost { .. } => Refusal::new(RefusalKind::NotRestorable, lost.to_string()),
         other => Refusal::internal(other),
     }
 }

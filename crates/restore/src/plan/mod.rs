@@ -23,6 +23,8 @@ pub struct Base {
     pub documents: u64,
     /// Size in bytes of BSON.
     pub bytes: u64,
+    /// Whether it is known to lack documents. It is used only where no whole image gives the same instant.
+    pub is_damaged: bool,
 }
 
 /// A range of oplog that is stored without a gap.
@@ -206,7 +208,7 @@ pub fn plan(
                 .map(|b| (reach(b, ranges), b))
                 .max_by_key(
                     // Of the images from which the tip can be reached, the newest needs the least oplog.
-                    |(to, b)| (*to, b.at),
+                    |(to, b)| (*to, !b.is_damaged, b.at),
                 );
             let (until, base) = newest.ok_or_else(|| refusal(Reason::NotSynced(current), Ts::MAX, bases, ranges))?;
             Ok(Plan {
@@ -226,7 +228,7 @@ fn reaching(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> 
     let base = bases
         .iter()
         .filter(|b| b.at.ts <= ts && ts <= reach(b, ranges))
-        .max_by_key(|b| (b.incarnation, b.at, b.snapshot.is_some()))?;
+        .max_by_key(|b| (b.incarnation, !b.is_damaged, b.at, b.snapshot.is_some()))?;
     Some(Plan {
         base: base.clone(),
         until: ts,

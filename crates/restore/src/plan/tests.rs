@@ -13,6 +13,7 @@ fn base(name: &str, incarnation: u64, at: Optime) -> Base {
         at,
         documents: 0,
         bytes: 0,
+        is_damaged: false,
     }
 }
 

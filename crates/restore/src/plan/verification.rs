@@ -89,6 +89,7 @@ mod tests {
             at: at(seconds),
             documents: 0,
             bytes: 0,
+            is_damaged: false,
         }
     }
 

@@ -176,6 +176,21 @@ impl PackStore {
         self.inner.state().lost.clone()
     }
 
+    /// Records that these blocks cannot be read, so that they are stored again when they are put.
+    pub fn add_lost(&self, lost: impl IntoIterator<Item = BlockId>) {
+        self.inner.state().lost.extend(lost);
+    }
+
+    /// Forgets where lost blocks are that no image needs, so that the rest of their pack can be repaired. They stay among
+    /// the [`PackStore::lost`] ones, since the head may still refer to them.
+    pub fn give_up(&self, lost: &BTreeSet<BlockId>) {
+        let mut state = self.inner.state();
+        // One that is no longer lost was stored again meanwhile.
+        for id in lost.intersection(&state.lost.clone()) {
+            state.unlink(id);
+        }
+    }
+
     /// Finds the lost blocks of a damaged pack again, after the store was opened by a new process.
     pub async fn load_lost_blocks(&self, pack: &str) -> Result<(), StoreError> {
         let plan = self.plan_repair(pack).await?;

@@ -25,8 +25,6 @@ const LOOKS: usize = 3;
 const CORRECTIONS_WAIT: Duration = Duration::from_secs(120);
 /// The memory that a correction takes beside its document.
 const CORRECTION_BYTES: u64 = 128;
-/// The most bytes of an `_id` in a finding, which must also hold the name of the collection.
-const SHOWN_ID_BYTES: usize = 80;
 
 /// Corrections that have not taken effect yet.
 struct Pending {
@@ -178,7 +176,7 @@ impl Comparer {
             return format!("a {kind}");
         };
         let id = id.into_relaxed_extjson().to_string();
-        let (shown, rest) = id.split_at(id.floor_char_boundary(SHOWN_ID_BYTES));
+        let (shown, rest) = id.split_at(id.floor_char_boundary(limits::SHOWN_ID_BYTES));
         format!("the {kind} with _id {shown}{}", if rest.is_empty() { "" } else { "…" })
     }
 

@@ -1,0 +1,54 @@
+//! What a restore does about documents that the backup has lost: it is rejected, or it leaves them out and lists them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_head::LostRange;
+use headwater_protocol::admin::RestoreRequest;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::naming::{Chosen, Item};
+use headwater_restore::skipping::Skipped;
+use headwater_restore::source::Source;
+
+/// How many ranges a refusal names.
+const RANGES_NAMED: usize = 8;
+
+/// The source of one replica set as a request reads it. `shard` is empty unless it is a part of a cluster.
+pub(super) fn as_requested(
+    source: Arc<dyn Source>,
+    shard: &str,
+    request: &RestoreRequest,
+    skipped: &Skipped,
+) -> Arc<dyn Source> {
+    match request.skip_damaged {
+        true => skipped.skipping(shard, source),
+        false => source,
+    }
+}
+
+/// The known losses that a restore leaves out. Without `skip_damaged` one is a reason to reject it, before anything is written.
+pub(super) fn left_out<'a>(
+    lost: impl IntoIterator<Item = (&'a str, &'a [LostRange])>,
+    chosen: &Chosen,
+    request: &RestoreRequest,
+    skipped: &Skipped,
+) -> Result<Vec<String>, Refusal> {
+    let needed: BTreeSet<_> = chosen.items.iter().filter_map(Item::uuid).collect();
+    for (shard, ranges) in lost {
+        for range in ranges.iter().filter(|range| needed.contains(&range.collection)) {
+            skipped.add(shard, range.clone());
+        }
+    }
+    let mut lines = skipped.lines();
+    if request.skip_damaged || lines.is_empty() {
+        return Ok(lines);
+    }
+    if let more @ 1.. = lines.split_off(lines.len().min(RANGES_NAMED)).len() {
+        lines.push(format!("so are {more} more ranges"));
+    }
+    let message = format!(
+        "the backup is damaged: {}. --skip-damaged restores the rest; another instant may be whole, see `headwater timeline`",
+        lines.join("; ")
+    );
+    Err(Refusal::new(RefusalKind::NotRestorable, message))
+}

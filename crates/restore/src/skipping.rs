@@ -1,0 +1,85 @@
+//! A source that goes on behind lost ranges, and lists them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use headwater_head::LostRange;
+use headwater_model::CollectionUuid;
+use parking_lot::Mutex;
+
+use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
+
+/// The ranges that a restore leaves out, by shard; a replica set has the empty name. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Skipped(Arc<Mutex<BTreeMap<String, Vec<LostRange>>>>);
+
+impl Skipped {
+    /// The source of one replica set, without the ranges that it has lost.
+    pub fn skipping(&self, shard: &str, source: Arc<dyn Source>) -> Arc<dyn Source> {
+        Arc::new(Skipping {
+            source,
+            shard: shard.to_owned(),
+            skipped: self.clone(),
+        })
+    }
+
+    /// Adds a range.
+    pub fn add(&self, shard: &str, range: LostRange) {
+        let mut all = self.0.lock();
+        let ranges = all.entry(shard.to_owned()).or_default();
+        ranges.push(range);
+        *ranges = LostRange::joined(std::mem::take(ranges));
+    }
+
+    /// The ranges, for people.
+    pub fn lines(&self) -> Vec<String> {
+        let line = |shard: &str, range: &LostRange| match shard {
+            "" => format!("{range} are lost"),
+            shard => format!("{range} on shard {shard} are lost"),
+        };
+        let all = self.0.lock();
+        let lines = all
+            .iter()
+            .flat_map(|(shard, ranges)| ranges.iter().map(|range| line(shard, range)));
+        lines.collect()
+    }
+}
+
+struct Skipping {
+    source: Arc<dyn Source>,
+    shard: String,
+    skipped: Skipped,
+}
+
+#[async_trait]
+impl Source for Skipping {
+    fn collections(&self) -> Vec<PointInTimeCollection> {
+        self.source.collections()
+    }
+
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+        Ok(Box::new(SkippingRows {
+            rows: self.source.rows(uuid, after).await?,
+            of: self,
+        }))
+    }
+}
+
+struct SkippingRows<'a> {
+    rows: Box<dyn Rows + 'a>,
+    of: &'a Skipping,
+}
+
+#[async_trait]
+impl Rows for SkippingRows<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+        loop {
+            match self.rows.next_batch().await {
+                Err(SourceFault::Lost { range, .. }) => self.of.skipped.add(&self.of.shard, *range),
+                batch => return batch,
+            }
+        }
+    }
+}
