@@ -21,8 +21,8 @@ type HeadRead = Box<dyn FnOnce(&mut Head) + Send>;
 pub struct RepairRequest {
     /// The corrections.
     pub repair: Repair,
-    /// One of the differences, for users.
-    pub example: String,
+    /// One of the differences, for users. `None` if the corrections only bring back what the head has lost.
+    pub example: Option<String>,
     /// Gets the position of the repair once it is published.
     pub answer: oneshot::Sender<Ts>,
 }
@@ -47,7 +47,7 @@ impl HeadRequests {
     }
 
     /// Requests a repair. The receiver fails if the repair is out of date or was interrupted.
-    pub fn repair(&self, repair: Repair, example: String) -> oneshot::Receiver<Ts> {
+    pub fn repair(&self, repair: Repair, example: Option<String>) -> oneshot::Receiver<Ts> {
         let (answer, receiver) = oneshot::channel();
         *self.repair.lock() = Some(RepairRequest {
             repair,

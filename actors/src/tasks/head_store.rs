@@ -5,7 +5,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use headwater_cluster::ImageRef;
 use headwater_head::loss::{Known, Survey};
-use headwater_head::{CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument};
+use headwater_head::{
+    CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
+};
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Incarnation, Optime, Phase};
 use headwater_store::blocks::Blocks;
@@ -153,13 +155,34 @@ impl HeadStore {
         std::mem::take(&mut self.missing)
     }
 
+    /// Lets a repair take effect. Collections that had lost blocks are compacted if that is cheap: unchanged documents then give
+    /// the same blocks again, which makes earlier images whole too.
+    pub async fn apply_repair(&mut self, repair: &Repair) -> Result<(), Fault> {
+        self.wait_for_background_work().await?;
+        let healed = self.head.remove_replaced(repair).await?;
+        self.head.apply_repair(repair)?;
+        if healed.is_empty() {
+            return Ok(());
+        }
+        self.flush().await?;
+        for job in self.head.plan_compaction() {
+            if healed.contains(&job.collection()) {
+                self.compaction = Some(self.start_compaction(job));
+                self.wait_for_background_work().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Fault> {
+        self.wait_for_background_work().await?;
+        self.flush = self.head.begin_flush().map(|job| self.start_flush(job));
+        self.wait_for_background_work().await
+    }
+
     /// Compacts every collection to one layer; returns the documents that were changed but never scanned.
     pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, Fault> {
-        self.wait_for_background_work().await?;
-        if let Some(job) = self.head.begin_flush() {
-            self.flush = Some(self.start_flush(job));
-            self.wait_for_background_work().await?;
-        }
+        self.flush().await?;
         for job in self.head.force_compaction() {
             self.compaction = Some(self.start_compaction(job));
             self.wait_for_background_work().await?;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
-use headwater_cluster::integrity::RepairedImage;
+use headwater_cluster::integrity::{RepairedImage, Soundness};
+use headwater_cluster::{Command, ImageRef};
 use headwater_model::{Optime, SnapshotId, Ts};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
@@ -48,6 +48,25 @@ pub struct OplogApplyWork {
 /// How often an idle head looks for slices that a former owner may still have stored.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
+async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, Fault> {
+    let (state, _) = set.record()?;
+    let is_usable = |id, image| state.soundness(&set.id, id, image) != Soundness::Unusable;
+    let snapshots = state
+        .snapshots_of(&set.id)
+        .filter_map(|((_, id), snapshot)| Some((id, snapshot.image.as_ref()?)));
+    let usable =
+        snapshots.filter(|(id, image)| image.incarnation == recovery_image.incarnation && is_usable(Some(id), image));
+    let instead = usable.map(|(_, image)| image).max_by_key(|image| image.at);
+    match (HeadStore::open(set.clone(), recovery_image).await, instead) {
+        (Err(fault), Some(image)) if !is_usable(None, recovery_image) => {
+            tracing::warn!(set = %set.id, "the head begins with a snapshot, since its recovery image is damaged: {fault}");
+            HeadStore::open(set.clone(), image).await
+        }
+        (opened, _) => opened,
+    }
+}
+
 impl OplogApplyWork {
     /// Opens the head from the last recovery image.
     pub async fn build(set: Arc<ReplicaSetContext>) -> Result<Self, Fault> {
@@ -57,7 +76,7 @@ impl OplogApplyWork {
             .clone()
             .ok_or_else(|| Fault::Retry("no recovery image yet".into()))?;
         let stores = set.stores(record.incarnation).await?;
-        let mut head = HeadStore::open(set.clone(), &recovery_image).await?;
+        let mut head = open_head(&set, &recovery_image).await?;
         let watch = SourceWatch::new(set.clone(), &mut head.head);
         let applied = head.head.applied();
         set.live_status.set_applied(applied);
@@ -69,7 +88,7 @@ impl OplogApplyWork {
             watch,
             reader,
             held: None,
-            recovery_image_at: applied,
+            recovery_image_at: recovery_image.at,
             recovery_image_ms,
             has_repairs_until: applied,
             oplog: stores.oplog,
@@ -236,7 +255,13 @@ impl OplogApplyWork {
     /// that it never goes on with a repair that the control state lacks.
     async fn repair(&mut self, request: RepairRequest) -> Result<(), Fault> {
         let (_, record) = self.set.record()?;
-        self.head.head.apply_repair(&request.repair)?;
+        self.head.apply_repair(&request.repair).await?;
+        let Some(example) = request.example else {
+            // The head has what the oplog says again, so earlier images can be replayed across this position.
+            self.publish_recovery_image().await?;
+            let _ = request.answer.send(self.recovery_image_at.ts);
+            return Ok(());
+        };
         let written = self.head.image(record.consistent_from).await?;
         let now_ms = self.set.ctx.host.clock.now_ms();
         let command = Command::PublishRepair {
@@ -247,7 +272,7 @@ impl OplogApplyWork {
                 image: written.image.clone(),
                 stored_bytes: written.stored_bytes,
                 completed_ms: now_ms,
-                example: request.example,
+                example,
             },
         };
         submit(&self.set.ctx.control, command).await?;

@@ -11,6 +11,7 @@ use headwater_model::{Incarnation, Phase};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 
+use super::damage::repair_or_record;
 use super::finding::{Finding, LOST_PACK};
 use super::living::{ImageUser, living_images};
 use super::run::Run;
@@ -23,6 +24,39 @@ const RECOVERY_IMAGES_MOST: u32 = 3;
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
     pub async fn images(&mut self) -> Result<(), Fault> {
+        for finding in self.block_findings().await? {
+            self.find(finding).await?;
+        }
+        Ok(())
+    }
+
+    /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
+    /// check, and only the damaged packs are read.
+    pub async fn reassess_blocks(&mut self) -> Result<(), Fault> {
+        let (store, state) = (self.set.repository.blocks().clone(), self.state()?);
+        let mut findings = self.block_findings().await?;
+        let known = state
+            .integrity_of(&self.set.id)
+            .into_iter()
+            .flat_map(|known| &known.damage);
+        for (pack, damage) in known.filter(|(pack, damage)| damage.kind.is_of_blocks() && pack.ends_with(".pack")) {
+            if findings.iter().all(|found| found.object != *pack) {
+                let lost = store.blocks_in(pack).intersection(&store.lost()).copied().collect();
+                findings.push(Finding {
+                    kind: damage.kind,
+                    lost,
+                    ..Finding::blocks(pack, &damage.detail)
+                });
+            }
+        }
+        for finding in findings {
+            repair_or_record(&self.set, finding, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Walks the images, and returns what is wrong with their blocks.
+    async fn block_findings(&mut self) -> Result<Vec<Finding>, Fault> {
         let store = self.set.repository.blocks().clone();
         let stored = Arc::new(store.read_stored().await?);
         let blocks: Arc<dyn Blocks> = stored.clone();
@@ -84,13 +118,13 @@ impl Run {
             finding.detail = wrong.clone();
             finding.lost.extend(store.blocks_in(key));
         }
-        for (_, mut finding) in findings {
-            if finding.object == LOST_PACK {
-                finding.object = format!("{}blocks", headwater_store::repository::prefix(&self.set.id));
-            }
-            self.find(finding).await?;
+        let unlocated = format!("{}blocks", headwater_store::repository::prefix(&self.set.id));
+        match findings.get_mut(LOST_PACK) {
+            Some(finding) => finding.object = unlocated,
+            None if extent.1 => self.sound(&unlocated).await?,
+            None => {}
         }
-        Ok(())
+        Ok(findings.into_values().collect())
     }
 
     /// Reads the manifest of an image, and compares it with the control state.

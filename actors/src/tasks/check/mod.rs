@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
 use headwater_cluster::scrub::{self, ScrubStep};
-use headwater_cluster::{Command, Level, ReplicaSet};
+use headwater_cluster::{Command, Level, ReplicaSet, State};
 use headwater_model::Phase;
 use headwater_store::ownership;
 use tokio::time::Instant;
@@ -35,6 +35,8 @@ use run::Run;
 
 /// How often the fence is looked for: one request, and the damage that its loss shows is reported within a minute.
 const FENCE_EVERY: Duration = Duration::from_secs(30);
+/// The pause between two attempts to read lost ranges from the source, which burden it.
+const HEALING_EVERY: Duration = Duration::from_secs(600);
 
 /// The work of the Check child.
 pub struct CheckWork {
@@ -43,6 +45,8 @@ pub struct CheckWork {
     compared: Instant,
     /// When the fence was last looked for.
     fence_seen: Instant,
+    /// When this child last requested a comparison because the head has lost blocks.
+    healing_asked: Option<Instant>,
 }
 
 impl CheckWork {
@@ -52,6 +56,7 @@ impl CheckWork {
             set,
             compared: Instant::now(),
             fence_seen: Instant::now(),
+            healing_asked: None,
         }
     }
 
@@ -102,6 +107,18 @@ impl CheckWork {
             Err(fenced) => return Err(fenced),
             Ok(true) => self.ask_comparison(true).await?,
             Ok(false) => {}
+        }
+        Ok(())
+    }
+
+    /// Requests a comparison if the head has lost blocks, unless scheduled comparisons are turned off.
+    async fn request_healing(&mut self, state: &State) -> Result<(), Fault> {
+        let may_ask = self.set.ctx.tuning.comparison_interval_s > 0
+            && self.set.live_status.last_report().is_streamed()
+            && self.healing_asked.is_none_or(|asked| asked.elapsed() >= HEALING_EVERY);
+        if may_ask && source::healing::is_due(state, &self.set.id) {
+            self.healing_asked = Some(Instant::now());
+            self.ask_comparison(false).await?;
         }
         Ok(())
     }
@@ -174,6 +191,7 @@ impl Work for CheckWork {
             self.watch_fence().await?;
             self.request_due_checks(&record, known, state.level).await?;
             if record.phase == Phase::Complete && state.level > Level::FIRST {
+                self.request_healing(&state).await?;
                 self.compare_definitions().await?;
             }
             return Ok(NextStep::Idle);

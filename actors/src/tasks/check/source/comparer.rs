@@ -34,12 +34,23 @@ struct Pending {
     collections: BTreeMap<Namespace, (String, u64)>,
 }
 
+/// What becomes of differences.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// They are recorded as damage.
+    Report,
+    /// They are recorded as damage until they are repaired.
+    Repair,
+    /// They are documents that the head has lost. The source has not left its oplog, so nothing is recorded or held.
+    Heal,
+}
+
 /// Compares definitions and ranges, and counts what it finds.
 pub(super) struct Comparer {
     pub sides: Sides,
     pub progress: CheckProgress,
     pub position: Comparison,
-    dry_run: bool,
+    mode: Mode,
     pending: Option<Pending>,
     /// The collections with differences that stay.
     unrepaired: BTreeSet<Namespace>,
@@ -51,12 +62,12 @@ fn object(namespace: &Namespace) -> String {
 }
 
 impl Comparer {
-    pub fn new(sides: Sides, mut progress: CheckProgress, dry_run: bool) -> Comparer {
+    pub fn new(sides: Sides, mut progress: CheckProgress, mode: Mode) -> Comparer {
         Comparer {
             sides,
             position: progress.comparison.take().unwrap_or_default(),
             progress,
-            dry_run,
+            mode,
             pending: None,
             unrepaired: BTreeSet::new(),
         }
@@ -110,6 +121,7 @@ impl Comparer {
         // The other half of the limit is for documents that only the source has.
         if range.digest.documents > most / 2 {
             self.position.has_gaps = true;
+            self.sides.left_open();
             let count = range.digest.documents;
             self.remark(format!(
                 "{namespace}: {count} documents were not compared: the source cannot read them in ranges of _id"
@@ -134,7 +146,7 @@ impl Comparer {
     }
 
     /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.
-    async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+    pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
         for _ in 0..LOOKS {
             let first = documents::look(&self.sides, of, Secondary, suspects).await?;
             let different = first.different.into_iter().map(|one| (one.key, one.suspect));
@@ -145,6 +157,9 @@ impl Comparer {
             self.correct(of, second.different).await?;
             suspects = first.undecided;
             suspects.append(&mut second.undecided);
+        }
+        if !suspects.is_empty() {
+            self.sides.left_open();
         }
         Ok(())
     }
@@ -182,8 +197,8 @@ impl Comparer {
 
     /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
     async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, Fault> {
-        if self.dry_run || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
-            let cure = match self.dry_run {
+        if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
+            let cure = match self.mode == Mode::Report {
                 true => format!(
                     "`headwater verify source {} --full` repairs it",
                     self.sides.set.id.deployment()
@@ -206,7 +221,7 @@ impl Comparer {
             .entry(namespace.clone())
             .or_insert((what.to_owned(), 0));
         *all += count;
-        if *all == count && !self.unrepaired.contains(namespace) {
+        if self.mode == Mode::Repair && *all == count && !self.unrepaired.contains(namespace) {
             self.record_damage(namespace, what).await?;
         }
         Ok(true)
@@ -221,8 +236,11 @@ impl Comparer {
     async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, cure: &str) -> Result<(), Fault> {
         self.progress.faults += count;
         self.position.has_differences = true;
+        self.sides.left_open();
         if self.unrepaired.insert(namespace.clone()) {
-            self.record_damage(namespace, &format!("{what}; {cure}")).await?;
+            if self.mode != Mode::Heal {
+                self.record_damage(namespace, &format!("{what}; {cure}")).await?;
+            }
             self.remark(format!("{namespace}: {what}; {cure}"));
         }
         Ok(())
@@ -242,7 +260,7 @@ impl Comparer {
         ));
     }
 
-    fn remark(&mut self, text: String) {
+    pub fn remark(&mut self, text: String) {
         if self.progress.findings.len() < limits::CHECK_FINDINGS_KEPT {
             tracing::warn!("comparison with the source: {text}");
             self.progress.findings.push(text);
@@ -265,6 +283,9 @@ impl Comparer {
             .take()
             .map(|pending| pending.collections)
             .unwrap_or_default();
+        if self.mode == Mode::Heal {
+            return self.sides.publish_healing().await;
+        }
         let Some((namespace, (what, _))) = collections.first_key_value() else {
             return Ok(());
         };

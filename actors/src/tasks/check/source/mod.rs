@@ -3,11 +3,12 @@
 //!
 //! A comparison looks at all [`definitions`], and then at [`ranges`] of [`documents`], collection after collection in the
 //! order of their UUIDs. Each comparison continues where the last one ended, until everything was compared: that is a
-//! cycle.
+//! cycle. If the head has lost blocks, [`healing`] comes first.
 
 mod comparer;
 mod definitions;
 mod documents;
+pub(super) mod healing;
 mod ranges;
 mod sides;
 
@@ -25,7 +26,7 @@ use super::damage::clear_damage;
 use super::run::Run;
 use crate::base::worker::Fault;
 use crate::replica_set::ReplicaSetContext;
-use comparer::Comparer;
+use comparer::{Comparer, Mode};
 use ranges::{Ranges, has_views};
 use sides::Sides;
 
@@ -75,7 +76,11 @@ impl Run {
                 "the initial sync is not complete; compare after it".to_owned(),
             ));
         }
-        let mut comparer = Comparer::new(Sides::open(&self.set).await?, self.standing.clone(), dry_run);
+        if !dry_run && healing::may_help(&*self.state()?, &self.set.id) {
+            self.heal().await?;
+        }
+        let mode = if dry_run { Mode::Report } else { Mode::Repair };
+        let mut comparer = Comparer::new(Sides::open(&self.set).await?, self.standing.clone(), mode);
         let total = comparer.sides.head(|head, _| stored_bytes(head)).await?;
         let budget = if full {
             u64::MAX
@@ -181,12 +186,16 @@ fn next_uuid(uuid: CollectionUuid) -> Option<CollectionUuid> {
     Some(CollectionUuid(next.to_be_bytes()))
 }
 
+/// Whether the agent can read a collection for a comparison.
+fn is_readable(name: &Namespace) -> bool {
+    name.is_kept() && !name.is_private_to_servers()
+}
+
 /// Opens the first collection at or after a position; `None` if there is none. Views are compared with the definitions.
 fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> {
     let mut left = head
         .collections()
         .filter(|collection| Some(collection.uuid()) >= position.collection);
-    let is_readable = |name: &Namespace| name.is_kept() && !name.is_private_to_servers();
     let Some(next) = left.find(|collection| is_readable(collection.namespace()) && !has_views(collection)) else {
         return Ok(None);
     };
@@ -205,7 +214,7 @@ fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, Fault> {
 /// Compares the definitions and records what differs, without a repair. Returns whether any of it was not known.
 pub(super) async fn record_definitions(set: &Arc<ReplicaSetContext>) -> Result<bool, Fault> {
     let known = differing(set)?;
-    let mut comparer = Comparer::new(Sides::open(set).await?, CheckProgress::default(), true);
+    let mut comparer = Comparer::new(Sides::open(set).await?, CheckProgress::default(), Mode::Report);
     comparer.definitions().await?;
     Ok(!differing(set)?.is_subset(&known))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use headwater_head::{Collection, Head, HeadError, Scan, Scanned};
+use headwater_head::{Collection, Head, HeadError, Scan, Scanned, loss};
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{self, kind};
@@ -31,7 +31,7 @@ enum Order {
 }
 
 impl Compared {
-    fn of(head: &Head, collection: &Collection) -> Compared {
+    pub fn of(head: &Head, collection: &Collection) -> Compared {
         let option = |name: &str| raw::find(collection.options(), name).ok().flatten();
         let (layout, order) = if has_views(collection) {
             (Layout::Views, Order::Unknown)
@@ -52,6 +52,13 @@ impl Compared {
             has_snapshots: head.source_reads_the_past() && !collection.is_capped(),
             order,
         }
+    }
+
+    /// `{_id: …}` with this key as a bound of an [`IdRange`]; `None` if the source cannot read from there or up to there.
+    pub fn bound(&self, key: &DocumentKey) -> Option<String> {
+        loss::id_of(key)
+            .filter(|id| may_begin_range(self.order, id))
+            .map(hex::encode)
     }
 
     /// The order to read some of its documents.
@@ -122,6 +129,8 @@ pub(super) struct Ranges {
     pub of: Compared,
     pub at: Ts,
     from: Option<String>,
+    /// The key before which the last range ends; `None` for the end of the collection.
+    end: Option<DocumentKey>,
     scan: Scan,
     /// Documents that were read and belong to the next range.
     ahead: VecDeque<Scanned>,
@@ -136,12 +145,23 @@ impl Ranges {
             of: Compared::of(head, collection),
             at: head.applied().ts,
             from,
+            end: None,
             scan: head.scan(collection.uuid(), key)?,
             ahead: VecDeque::new(),
         })
     }
 
-    /// The next range. The last one has no upper bound.
+    /// Ends before this key, which must be a [`Compared::bound`].
+    pub fn ending(self, end: Option<DocumentKey>) -> Ranges {
+        Ranges { end, ..self }
+    }
+
+    /// Whether the last range was given.
+    pub fn has_ended(&self) -> bool {
+        self.from.is_none()
+    }
+
+    /// The next range. Without an end, the last one has no upper bound.
     pub async fn next(&mut self) -> Result<Range, HeadError> {
         let mut range = Range::default();
         range.bounds.from = self.from.take();
@@ -149,7 +169,9 @@ impl Ranges {
             if self.ahead.is_empty() {
                 self.ahead = self.scan.next_batch().await?.into();
             }
-            let Some((_, document, _)) = self.ahead.front() else {
+            let next = self.ahead.front();
+            let Some((_, document, _)) = next.filter(|(key, ..)| self.end.as_ref().is_none_or(|end| key < end)) else {
+                range.bounds.to = self.end.as_ref().and_then(|end| self.of.bound(end));
                 return Ok(range);
             };
             let is_full = range.bytes >= limits::COMPARED_RANGE_BYTES

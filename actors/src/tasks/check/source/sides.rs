@@ -1,6 +1,7 @@
 //! The two sides of a comparison: the head, which another child has, and the source, which the agent reads.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use headwater_head::{Head, Repair};
 use headwater_model::Ts;
 use headwater_protocol::agent::StreamFault;
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember, ContentDigest};
+use parking_lot::Mutex;
 use tokio::sync::oneshot::Receiver;
 
 use crate::base::worker::Fault;
@@ -30,6 +32,10 @@ pub(super) struct SourceAnswer {
 pub(super) struct Sides {
     pub set: Arc<ReplicaSetContext>,
     pub repair: Repair,
+    /// The latest position of the source that an answer shows.
+    read_until: Mutex<Ts>,
+    /// See [`Sides::take_left_open`].
+    left_open: AtomicBool,
 }
 
 async fn of_head<T>(set: &ReplicaSetContext, answer: Receiver<T>) -> Result<T, Fault> {
@@ -52,6 +58,8 @@ impl Sides {
         Ok(Sides {
             set: set.clone(),
             repair,
+            read_until: Mutex::new(Ts::ZERO),
+            left_open: AtomicBool::new(false),
         })
     }
 
@@ -74,14 +82,42 @@ impl Sides {
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
     ) -> Result<T, Fault> {
         let repair = self.repair.clone();
-        let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| read(head, &repair));
+        let checked = move |head: &mut Head| {
+            let is_followed = head.is_followed_by(&repair);
+            is_followed.then(|| head.as_if_without(&repair, |head| read(head, &repair)))
+        };
         let answer = self.set.head_requests.read(at_least, checked);
         of_head(&self.set, answer).await?.ok_or_else(interrupted)
     }
 
     /// Lets the corrections take effect, and returns at which position.
     pub async fn publish_repair(&self, example: String) -> Result<Ts, Fault> {
-        of_head(&self.set, self.set.head_requests.repair(self.repair.clone(), example)).await
+        of_head(
+            &self.set,
+            self.set.head_requests.repair(self.repair.clone(), Some(example)),
+        )
+        .await
+    }
+
+    /// Lets corrections take effect that only bring back what the head has lost.
+    pub async fn publish_healing(&self) -> Result<(), Fault> {
+        // The image must be newer than all others, and than every deletion that the answers have shown.
+        let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
+        let read_until = *self.read_until.lock();
+        self.reach(next.max(read_until)).await?;
+        of_head(&self.set, self.set.head_requests.repair(self.repair.clone(), None))
+            .await
+            .map(drop)
+    }
+
+    /// Records that a document was neither found equal nor corrected.
+    pub fn left_open(&self) {
+        self.left_open.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that has happened since the last call.
+    pub fn take_left_open(&self) -> bool {
+        self.left_open.swap(false, Ordering::Relaxed)
     }
 
     /// Lets the agent read the state at this position or a later one; `None` if the collection was dropped.
@@ -100,12 +136,19 @@ impl Sides {
             read,
         };
         match self.set.source_reads.ask(order, AGENT_WITHIN).await {
-            Some((CompareOutcome::Read { digest, until }, documents)) => Ok(Some(SourceAnswer {
-                documents,
-                digest,
-                until,
-            })),
-            Some((CompareOutcome::Gone, _)) => Ok(None),
+            Some((CompareOutcome::Read { digest, until }, documents)) => {
+                let mut read_until = self.read_until.lock();
+                *read_until = until.max(*read_until);
+                Ok(Some(SourceAnswer {
+                    documents,
+                    digest,
+                    until,
+                }))
+            }
+            Some((CompareOutcome::Gone, _)) => {
+                self.left_open();
+                Ok(None)
+            }
             Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
             Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
         }
