@@ -4,12 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_actors::recovery::{
-    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, detect_running_cluster, plan_recovery, scan_store,
+    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, detect_running_cluster,
+    plan_recovery, scan_store,
 };
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_store::backend::open::{self, Access, Opened};
 use headwater_store::objects::StoreError;
+use headwater_store::sealed::Keyring;
 
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome, file_fault};
@@ -20,6 +22,7 @@ use crate::node::{advertised, control_folder, open_disk, places};
 pub struct Recovery {
     host: Host,
     opened: Opened,
+    keyring: Keyring,
     found: StoreContents,
 }
 
@@ -32,10 +35,21 @@ impl Recovery {
             .map_err(store_fault)?;
         opened.require_in_use(&places(settings)).await.map_err(store_fault)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
-        let found = scan_store(&host, &opened.objects, &keyring)
+        let found = scan_store(&host, &opened.objects, &keyring, None)
             .await
             .map_err(store_fault)?;
-        Ok(Recovery { host, opened, found })
+        Ok(Recovery {
+            host,
+            opened,
+            keyring,
+            found,
+        })
+    }
+
+    /// Finds out which blocks and segments are missing.
+    pub async fn check(&mut self) -> Outcome {
+        let checked = check_store(&self.host, &self.opened.objects, &self.keyring, &mut self.found).await;
+        checked.map_err(store_fault)
     }
 
     /// What a recovery would do.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use headwater_actors::recovery::NOT_READ;
 use headwater_actors::recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_config::keys as settings_keys;
 use headwater_store::backend::open::Access;
@@ -46,7 +47,7 @@ pub struct Recover {
     /// File with the master key, if deployments are encrypted
     #[arg(long, value_name = "FILE")]
     master_key_file: Option<PathBuf>,
-    /// Show what would come back and what is missing or damaged, and change nothing
+    /// Show what would come back and what is missing or damaged, and change nothing; a key that can only read is enough
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
@@ -63,6 +64,8 @@ struct Output<'a> {
     done: bool,
     cluster: Option<&'a str>,
     keys: Option<KeyFiles>,
+    /// What was not read, and so may be damaged although no loss is listed.
+    not_read: &'a [&'a str],
     #[serde(flatten)]
     report: &'a Report,
 }
@@ -93,7 +96,9 @@ impl Recover {
         if !self.dry_run {
             recover::require_fresh(&settings.dir)?;
         }
-        let recovery = Recovery::open(&settings, if self.dry_run { Access::Read } else { Access::Write }).await?;
+        let access = if self.dry_run { Access::Read } else { Access::Write };
+        let mut recovery = Recovery::open(&settings, access).await?;
+        recovery.check().await?;
         let plan = recovery.plan().map_err(|nothing| {
             let failure = Failure::new(Exit::NotFound, nothing.to_string());
             failure.help("give the same --store, and the same settings file, as the lost daemons had")
@@ -146,6 +151,7 @@ fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>)
             agent: keys::agent_file(dir),
             cluster: keys::cluster_file(dir),
         }),
+        not_read: &NOT_READ,
         report,
     };
     format.print(&output, |output| shown(output.report))
@@ -195,6 +201,10 @@ fn shown(report: &Report) -> String {
         for loss in &report.losses {
             out += &format!("\n  {loss}");
         }
+    }
+    out += "\n\nnot read; `headwater verify data` on a daemon reads them:";
+    for part in NOT_READ {
+        out += &format!("\n  {part}");
     }
     out
 }

@@ -83,7 +83,7 @@ pub fn parted(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedK
         ..catalog.clone()
     };
     for piece in &catalog.pieces {
-        match of(piece).and_then(|name| encrypted.get_mut(name)) {
+        match deployment_of(piece).and_then(|name| encrypted.get_mut(name)) {
             Some((_, own)) => own.push(piece.clone()),
             None => plain.pieces.push(piece.clone()),
         }
@@ -92,7 +92,7 @@ pub fn parted(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedK
 }
 
 /// The deployment that a piece belongs to.
-fn of(piece: &CatalogEntry) -> Option<&DeploymentName> {
+pub fn deployment_of(piece: &CatalogEntry) -> Option<&DeploymentName> {
     match piece {
         CatalogEntry::Begin { .. } | CatalogEntry::End => None,
         CatalogEntry::Deployment { name, .. } | CatalogEntry::Hold { name, .. } | CatalogEntry::Purges { name, .. } => {

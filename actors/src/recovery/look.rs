@@ -8,19 +8,19 @@ use std::time::Duration;
 use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::codec::Version;
 use headwater_cluster::{ImageRef, Level};
-use headwater_head::Image;
+use headwater_head::{Image, LostRange};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::images::ImageStore;
 use headwater_store::objects::{Objects, StoreError};
-use headwater_store::oplog_store::OplogStore;
+use headwater_store::oplog_store::{OplogStore, Walked};
 use headwater_store::repository::prefix;
 use headwater_store::sealed::{Keyring, SealedObjects, record};
 use headwater_store::{ownership, release};
 use tokio::time::Instant;
 
-use crate::background::catalog_format::StoredCatalog;
+use crate::background::catalog_format::{StoredCatalog, deployment_of};
 use crate::replica_set::blocks::epoch_of;
 
 /// How often to check whether the store changes.
@@ -59,6 +59,10 @@ pub struct FoundIncarnation {
     pub oplog_gaps: Vec<(Optime, Optime)>,
     /// Why the oplog cannot be read.
     pub oplog_fault: Option<String>,
+    /// The documents that images lack, by the name of the image. Only [`super::check_store`] finds them.
+    pub lost: BTreeMap<String, Vec<LostRange>>,
+    /// The objects of the oplog that are missing or damaged, found in the same way.
+    pub broken: Vec<Walked>,
 }
 
 /// The contents of an image's manifest.
@@ -72,12 +76,13 @@ pub struct FoundImage {
     pub source_version: String,
 }
 
-/// Reads everything but blocks and oplog entries. Objects with unknown names are ignored. Fails with
-/// [`StoreError::Locked`] if the keyring lacks the master key of an encrypted deployment.
+/// Reads everything but blocks and oplog entries, of all deployments or `only` of one. Objects with unknown names are
+/// ignored. Fails with [`StoreError::Locked`] if the keyring lacks the master key of such a deployment.
 pub async fn scan_store(
     host: &Host,
     objects: &Arc<dyn Objects>,
     keyring: &Keyring,
+    only: Option<&DeploymentName>,
 ) -> Result<StoreContents, StoreError> {
     release::check(objects.as_ref(), Level::OWN.0, &Version::OWN.to_string()).await?;
     let mut found = StoreContents {
@@ -88,7 +93,7 @@ pub async fn scan_store(
     };
     for name in catalog::list(objects.as_ref()).await? {
         let read = match separate_damage(catalog::read::<StoredCatalog>(objects.as_ref(), name).await)? {
-            Ok(stored) => opened(objects.as_ref(), keyring, stored).await?,
+            Ok(stored) => opened(objects.as_ref(), keyring, limited(stored, only)).await?,
             Err(fault) => Err(fault),
         };
         let whole = read.is_ok();
@@ -97,22 +102,17 @@ pub async fn scan_store(
             break;
         }
     }
-    for object in objects.list("rs/").await? {
+    let folder = only.map_or_else(|| "rs/".to_owned(), |name| format!("rs/{name}/"));
+    for object in objects.list(&folder).await? {
         record_object(&mut found.sets, &object.key);
     }
     let deployments: BTreeSet<DeploymentName> = found.sets.keys().map(|set| set.deployment().clone()).collect();
-    let mut sealed: BTreeMap<DeploymentName, Arc<dyn Objects>> = BTreeMap::new();
     for name in deployments {
-        let Some(wrapped) = key_of(objects.as_ref(), &found, &name).await? else {
-            continue;
-        };
-        let key = keyring.open(&name, &wrapped).await?;
-        let under = SealedObjects::new(objects.clone(), key, host.entropy.clone());
-        sealed.insert(name.clone(), Arc::new(under));
-        found.keys.insert(name, wrapped);
+        let key = key_of(objects.as_ref(), &found, &name).await?;
+        found.keys.extend(key.map(|wrapped| (name, wrapped)));
     }
     for (set, there) in &mut found.sets {
-        let objects = sealed.get(set.deployment()).unwrap_or(objects);
+        let objects = &objects_of(host, objects, keyring, &found.keys, set).await?;
         for (incarnation, contents) in &mut there.incarnations {
             fill(objects, set, *incarnation, contents).await?;
         }
@@ -121,6 +121,33 @@ pub async fn scan_store(
         there.epoch = epochs.fold(there.epoch, Epoch::max);
     }
     Ok(found)
+}
+
+/// The objects of a replica set, decrypted if its deployment has one of these keys.
+pub(super) async fn objects_of(
+    host: &Host,
+    objects: &Arc<dyn Objects>,
+    keyring: &Keyring,
+    keys: &BTreeMap<DeploymentName, WrappedKey>,
+    set: &ReplicaSetId,
+) -> Result<Arc<dyn Objects>, StoreError> {
+    let Some(wrapped) = keys.get(set.deployment()) else {
+        return Ok(objects.clone());
+    };
+    let key = keyring.open(set.deployment(), wrapped).await?;
+    Ok(Arc::new(SealedObjects::new(objects.clone(), key, host.entropy.clone())))
+}
+
+/// A catalog without the other deployments.
+fn limited(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCatalog {
+    if let Some(only) = only {
+        stored
+            .plain
+            .pieces
+            .retain(|piece| deployment_of(piece).is_none_or(|name| name == only));
+        stored.sealed.retain(|name, _| name == only);
+    }
+    stored
 }
 
 /// Decrypts a catalog; the inner error says what is wrong with it.
@@ -171,7 +198,7 @@ async fn key_of(
 }
 
 /// Separates damage from errors: a damaged or missing object is a finding, anything else is an error.
-fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T, String>, StoreError> {
+pub(super) fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T, String>, StoreError> {
     match read {
         Ok(value) => Ok(Ok(value)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::NotFound(_))) => Ok(Err(error.to_string())),

@@ -1,13 +1,17 @@
 //! Recovery from the store alone: all daemons are lost, and a new cluster begins with what the store has.
 //!
-//! [`scan_store()`] reads the store, [`mod@plan`] decides, [`begin()`] carries the plan out. No stored data are moved or copied.
+//! [`scan_store()`] reads the store, [`check_store()`] finds what is missing, [`mod@plan`] decides, and [`begin()`] carries
+//! the plan out. No stored data are moved or copied.
 
 pub mod begin;
+mod check;
+mod damage;
 #[cfg(test)]
 mod golden;
 pub mod look;
 pub mod plan;
 
 pub use begin::{RecoveredCluster, RecoveryError, begin};
+pub use check::{NOT_READ, check_store};
 pub use look::{StoreContents, detect_running_cluster, scan_store};
 pub use plan::{EmptyStore, RecoveryPlan, plan_recovery};

@@ -16,6 +16,7 @@ use headwater_cluster::{Deployment, ImageRef, NodeId, ReplicaSet, Snapshot};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, Ts, redact};
 use serde::Serialize;
 
+use super::damage;
 use super::look::{FoundImage, FoundIncarnation, FoundReplicaSet, StoreContents};
 
 /// How far new epochs begin above the highest one in the store, since the lost cluster may have used some that left no trace.
@@ -130,6 +131,8 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     }
     known.settle_snapshots(found, &mut losses);
     known.add_gaps(found);
+    known.add_damage(found, now_ms);
+    losses.extend(known.rest.iter().filter_map(damage::described));
     for (name, deployment) in &mut known.deployments {
         deployment.key = found.keys.get(name).cloned().or(deployment.key.take());
         deployment.active &= !redact::is_withheld(&deployment.uri);
@@ -231,6 +234,18 @@ impl ParsedCatalog {
                 });
                 self.rest.extend(gaps);
             }
+        }
+    }
+
+    fn add_damage(&mut self, found: &StoreContents, now_ms: i64) {
+        for (set, record) in &self.sets {
+            let there = found.sets.get(set).into_iter();
+            let all = there.flat_map(|there| damage::found((set, record), &self.snapshots, there, now_ms));
+            self.rest.extend(all.map(|(object, damage)| CatalogEntry::Damage {
+                set: set.clone(),
+                object,
+                damage,
+            }));
         }
     }
 

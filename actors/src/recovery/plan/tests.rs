@@ -109,8 +109,7 @@ fn found_incarnation(incarnation: u64, images: &[u32], oplog: Option<(u32, u32)>
     FoundIncarnation {
         images: images.iter().map(found).collect(),
         oplog: oplog.map(|(from, to)| (at(from), at(to))),
-        oplog_gaps: Vec::new(),
-        oplog_fault: None,
+        ..FoundIncarnation::default()
     }
 }
 
