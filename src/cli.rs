@@ -12,6 +12,7 @@ mod deployment;
 mod deployment_name;
 mod doctor;
 mod explain;
+mod from_store;
 mod global;
 mod groom;
 mod hold;
@@ -234,6 +235,13 @@ fn run(cli: Cli) -> Outcome {
     if keeps {
         headwater_host::real::keep_private();
     }
+    let store = match &cli.command {
+        Command::Restore(restore) => restore.store(),
+        Command::Query(query) => query.store(),
+        Command::Timeline(timeline) => timeline.store(),
+        Command::Snapshot(snapshot::Snapshot::List { name, from }) => from.wanted(name.as_ref()),
+        _ => None,
+    };
     match cli.command {
         Command::Explain(explain) => explain.run(global.output),
         Command::Completions { shell } => completions(shell),
@@ -245,8 +253,8 @@ fn run(cli: Cli) -> Outcome {
         Command::Agent(agent) => on_runtime(agent.run(global)),
         Command::Deployment(deployment) => ask(global, deployment, deployment::Deployment::run),
         Command::Status(status) => ask(global, status, status::Status::run),
-        Command::Timeline(timeline) => ask(global, timeline, timeline::Timeline::run),
-        Command::Snapshot(snapshot) => ask(global, snapshot, snapshot::Snapshot::run),
+        Command::Timeline(timeline) => read(global, store, timeline, timeline::Timeline::run),
+        Command::Snapshot(snapshot) => read(global, store, snapshot, snapshot::Snapshot::run),
         Command::Schedule(schedule) => ask(global, schedule, schedule::Schedule::run),
         Command::Groom(groom) => ask(global, groom, groom::Groom::run),
         Command::Hold(hold) => ask(global, hold, hold::Hold::run),
@@ -254,13 +262,13 @@ fn run(cli: Cli) -> Outcome {
         Command::Verify(verify) => ask(global, verify, verify::Verify::run),
         Command::Check(check) => ask(global, check, check::Check::run),
         Command::RestoreVerification(verification) => ask(global, verification, verification::RestoreVerification::run),
-        Command::Query(query) => ask(global, query, past::query::Query::run),
+        Command::Query(query) => read(global, store, query, past::query::Query::run),
         Command::Open(open) => ask(global, open, past::open::Open::run),
         Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
         Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
         Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
-        Command::Restore(restore) => ask(global, *restore, restore::Restore::run),
+        Command::Restore(restore) => read(global, store, *restore, restore::Restore::run),
         Command::Key(key::Key::New { name }) => key::new(name, global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
         Command::Key(key) => ask(global, key, key::Key::run),
@@ -277,6 +285,20 @@ fn ask<C>(global: Global, command: C, run: impl AsyncFnOnce(C, &Client, Format) 
     let client = global.client()?;
     // Ctrl-C ends the process as usual, also at a prompt. Commands that must clean up first handle it themselves.
     on_runtime(run(command, &client, global.output))
+}
+
+/// Runs a command that asks a daemon, or reads a store by itself.
+fn read<C>(
+    global: Global,
+    store: Option<from_store::Wanted>,
+    command: C,
+    run: impl AsyncFnOnce(C, &Client, Format) -> Outcome,
+) -> Outcome {
+    let format = global.output;
+    match store {
+        Some(store) => on_runtime(store.run(format, async |client| run(command, client, format).await)),
+        None => ask(global, command, run),
+    }
 }
 
 fn on_runtime(work: impl Future<Output = Outcome>) -> Outcome {

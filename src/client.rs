@@ -28,6 +28,8 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 pub struct Client {
     http: reqwest::Client,
     access: Access,
+    /// Whether the service runs in this process, and so ends with the command.
+    pub is_of_own_process: bool,
 }
 
 impl Client {
@@ -53,7 +55,19 @@ impl Client {
             .user_agent(concat!("headwater/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(unusable)?;
-        Ok(Client { http, access })
+        Ok(Client {
+            http,
+            access,
+            is_of_own_process: false,
+        })
+    }
+
+    /// Marks the service as one that runs in this process.
+    pub fn of_own_process(self) -> Client {
+        Client {
+            is_of_own_process: true,
+            ..self
+        }
     }
 
     /// Sends a GET request.

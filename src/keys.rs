@@ -97,10 +97,15 @@ fn read_or_make(path: &Path) -> Outcome<String> {
 }
 
 fn make_api_key(path: &Path) -> Outcome<String> {
+    keep(path, new_api_key())
+}
+
+/// A random API key.
+pub fn new_api_key() -> String {
     let (mut id, mut secret) = ([0; 4], [0; 32]);
     OsRng.fill_bytes(&mut id);
     OsRng.fill_bytes(&mut secret);
-    keep(path, access::key_text(id, secret))
+    access::key_text(id, secret)
 }
 
 /// Reads a key file.

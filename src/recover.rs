@@ -1,16 +1,19 @@
 //! Recovery of a cluster: a node in an empty folder begins a new cluster with the stores of the lost one.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_actors::recovery::{
-    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, detect_running_cluster,
-    plan_recovery, scan_store,
+    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
+    detect_running_cluster, plan_recovery, scan_store,
 };
+use headwater_cluster::Control;
 use headwater_config::Settings;
 use headwater_host::Host;
+use headwater_model::DeploymentName;
 use headwater_store::backend::open::{self, Access, Opened};
-use headwater_store::objects::StoreError;
+use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
 use crate::exit::Exit;
@@ -27,15 +30,15 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Opens the stores that the settings name, and reads what they hold.
-    pub async fn open(settings: &Settings, access: Access) -> Outcome<Recovery> {
+    /// Opens the stores that the settings name, and reads what they hold of all deployments, or `only` of one.
+    pub async fn open(settings: &Settings, access: Access, only: Option<&DeploymentName>) -> Outcome<Recovery> {
         let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
         let opened = open::open(&places(settings), access, &host)
             .await
             .map_err(store_fault)?;
         opened.require_in_use(&places(settings)).await.map_err(store_fault)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
-        let found = scan_store(&host, &opened.objects, &keyring, None)
+        let found = scan_store(&host, &opened.objects, &keyring, only)
             .await
             .map_err(store_fault)?;
         Ok(Recovery {
@@ -62,6 +65,14 @@ impl Recovery {
         detect_running_cluster(self.opened.objects.as_ref(), &self.found, patience)
             .await
             .map_err(store_fault)
+    }
+
+    /// The parts of a node that reads what the plan names, and takes nothing over.
+    pub async fn into_reader(self, plan: RecoveryPlan) -> Outcome<(Host, Control, Arc<dyn Objects>, Keyring)> {
+        let control = control_to_read(&self.host, &self.found, plan).await;
+        let control =
+            control.map_err(|e| Failure::new(Exit::Failed, format!("the store's catalog cannot be used: {e}")))?;
+        Ok((self.host, control, self.opened.objects, self.keyring))
     }
 
     /// Carries out the plan, in the folder of the settings.
@@ -101,7 +112,7 @@ pub fn require_fresh(dir: &Path) -> Outcome {
 /// The failure for a store that cannot be used.
 pub fn store_fault(error: StoreError) -> Failure {
     if matches!(error, StoreError::Locked { .. }) {
-        let help = "give the master key that the lost daemons had: --master-key-file FILE, or the same settings file";
+        let help = "give the master key of the daemons: --master-key-file FILE, or the same settings file";
         return Failure::new(Exit::Failed, error.to_string()).help(help);
     }
     let exit = match error {

@@ -219,10 +219,19 @@ pub async fn end(node: Node) -> Outcome {
 /// Serves requests until `stop` resolves.
 pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = ()>) -> Outcome {
     let tls = node.tls.clone();
-    headwater_service::serve(node.backup.clone(), node.door.clone(), Listen { at: listen, tls }, stop)
-        .await
-        .map_err(|e| {
-            let failure = Failure::new(Exit::Failed, format!("cannot serve at {listen}: {e}"));
-            failure.help("another daemon may run already; choose another address with --listen")
-        })
+    headwater_service::serve(
+        node.backup.clone(),
+        node.door.clone(),
+        Listen {
+            at: listen,
+            socket: None,
+            tls,
+        },
+        stop,
+    )
+    .await
+    .map_err(|e| {
+        let failure = Failure::new(Exit::Failed, format!("cannot serve at {listen}: {e}"));
+        failure.help("another daemon may run already; choose another address with --listen")
+    })
 }

@@ -99,7 +99,7 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
     {
         return Err(empty());
     }
-    let recovery = Recovery::open(settings, Access::Read)
+    let recovery = Recovery::open(settings, Access::Read, None)
         .await
         .map_err(|failure| failure.help(help))?;
     let plan = recovery.plan().map_err(|_| empty())?;

@@ -97,7 +97,7 @@ impl Recover {
             recover::require_fresh(&settings.dir)?;
         }
         let access = if self.dry_run { Access::Read } else { Access::Write };
-        let mut recovery = Recovery::open(&settings, access).await?;
+        let mut recovery = Recovery::open(&settings, access, None).await?;
         recovery.check().await?;
         let plan = recovery.plan().map_err(|nothing| {
             let failure = Failure::new(Exit::NotFound, nothing.to_string());

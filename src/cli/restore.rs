@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::cli::archive::Sink;
 use crate::cli::deployment_name::Named;
+use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::progress::Progress;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, restores, snapshot_id, typed};
@@ -34,6 +35,7 @@ const NAMESPACES_SHOWN: usize = 200;
 #[command(before_help = "Examples:
   headwater restore shop --at latest --to-uri mongodb://spare:27017
   headwater restore shop --at latest --to-uri-file spare.uri
+  headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
   headwater restore shop --at 15:25 --to-dir ./dump && mongorestore ./dump
   headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive
   headwater restore shop --at 2026-11-22T10:33:11Z --to-uri mongodb://spare \\
@@ -105,6 +107,8 @@ pub struct Restore {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    from: FromStore,
 }
 
 const DESTINATIONS: [&str; 6] = [
@@ -162,6 +166,11 @@ fn rename(text: &str) -> Result<Rename, String> {
 }
 
 impl Restore {
+    /// The store that the command reads by itself, if it names one.
+    pub fn store(&self) -> Option<Wanted> {
+        self.from.wanted(self.source.as_ref().map(|named| &named.deployment))
+    }
+
     /// Runs the command.
     pub async fn run(mut self, client: &Client, format: Format) -> Outcome {
         let began = Instant::now();
@@ -498,12 +507,17 @@ fn namespaces_text(plan: &RestorePlanView) -> String {
     }
 }
 
+/// The advice for a restore without a daemon, which nothing can resume.
+const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop begins again";
+
 /// Shows the progress of a restore until it ends. Ctrl-C ends this command, not the restore.
 pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
     let mut progress = Progress::start();
     let outcome = tokio::select! {
         outcome = watch(client, id, &mut progress) => outcome,
-        () = signals::stop_requested() => {
+        () = signals::stop_requested() => if client.is_of_own_process {
+            Err(Failure::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
+        } else {
             let failure = Failure::new(Exit::Interrupted, format!("restore {id} continues without this command"));
             let help = format!("follow it again with `headwater restores wait {id}`; end it with `headwater restores cancel {id}`");
             Err(failure.help(help))
@@ -522,7 +536,10 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
             Ok(view) => {
                 failed = 0;
                 if view.state == RestoreState::Running && view.error != held_up_by {
-                    let cancel = format!("tried again until `headwater restores cancel {id}`");
+                    let cancel = match client.is_of_own_process {
+                        true => "tried again until this command is interrupted".to_owned(),
+                        false => format!("tried again until `headwater restores cancel {id}`"),
+                    };
                     if let Some(why) = &view.error {
                         progress.say(&format!("held up: {why} ({cancel})"));
                     }
@@ -537,6 +554,7 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
                 let step = view.step.clone();
                 let (done, total) = (view.bytes_done, view.bytes_total);
                 match ended(view) {
+                    Some(Err(failure)) if client.is_of_own_process => return Err(failure.help(BEGIN_AGAIN)),
                     Some(end) => return end,
                     None => progress.show(&step, done, total),
                 }

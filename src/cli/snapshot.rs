@@ -8,6 +8,7 @@ use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::SnapshotChange;
 
+use crate::cli::from_store::FromStore;
 use crate::cli::snapshot_delete::Delete;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
@@ -50,6 +51,8 @@ pub enum Snapshot {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
+        #[command(flatten)]
+        from: FromStore,
     },
     /// Show one snapshot
     #[command(allow_missing_positional = true)]
@@ -116,7 +119,7 @@ impl Snapshot {
                 };
                 format.print(&view, taken_text)
             }
-            Snapshot::List { name } => {
+            Snapshot::List { name, .. } => {
                 let name = deployment_name::or_only(client, name).await?;
                 let views: Vec<SnapshotView> = client.get(&all(&name)).await?;
                 format.print(&views, |views| list_text(views))

@@ -5,6 +5,7 @@ use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, Timeline as TimelineView, TimelineRange};
 use serde::Serialize;
 
+use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::{complete, snapshot};
 use crate::client::Client;
 use crate::failure::Outcome;
@@ -18,6 +19,8 @@ pub struct Timeline {
     /// Deployment [default: all, in JSON as a list]
     #[arg(add = complete::deployments())]
     name: Option<DeploymentName>,
+    #[command(flatten)]
+    from: FromStore,
 }
 
 /// The timeline of one of several deployments.
@@ -29,6 +32,11 @@ struct Named {
 }
 
 impl Timeline {
+    /// The store that the command reads by itself, if it names one.
+    pub fn store(&self) -> Option<Wanted> {
+        self.from.wanted(self.name.as_ref())
+    }
+
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if let Some(name) = &self.name {

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use actix::Arbiter;
+use headwater_model::Epoch;
 use headwater_protocol::agent::Refusal;
 use headwater_store::health::{Monitored, StoreHealth};
 use parking_lot::Mutex;
@@ -21,7 +22,26 @@ impl Node {
     ///
     /// If this node is the whole cluster, it owns its replica sets when this returns; otherwise it does so as soon as
     /// there is a leader.
-    pub async fn start(mut ctx: NodeContext) -> Result<Arc<Node>, Refusal> {
+    pub async fn start(ctx: NodeContext) -> Result<Arc<Node>, Refusal> {
+        let node = Node::idle(ctx);
+        if node.ctx.control.is_leader() && node.ctx.control.voters().len() == 1 {
+            membership::begin(&node).await?;
+            node.follow().await;
+        }
+        membership::spawn(&node);
+        leader::spawn(&node);
+        store_conditions::spawn(&node);
+        Ok(node)
+    }
+
+    /// A node that owns nothing and starts no task. It reads every replica set from the store.
+    pub fn reading(ctx: NodeContext) -> Arc<Node> {
+        let node = Node::idle(ctx);
+        node.floor.get_or_init(|| Epoch(u64::MAX));
+        node
+    }
+
+    fn idle(mut ctx: NodeContext) -> Arc<Node> {
         let store_timings = Timings::default();
         ctx.objects = Arc::new(TimedObjects {
             inner: ctx.objects,
@@ -32,7 +52,7 @@ impl Node {
             objects: ctx.objects,
             health: store_health.clone(),
         });
-        let node = Arc::new(Node {
+        Arc::new(Node {
             start: ctx.host.entropy.number().max(1),
             arbiters: (0..ctx.tuning.threads).map(|_| Arbiter::new()).collect(),
             ctx,
@@ -51,14 +71,6 @@ impl Node {
             past_reads: Default::default(),
             running: Mutex::default(),
             agents: Mutex::default(),
-        });
-        if node.ctx.control.is_leader() && node.ctx.control.voters().len() == 1 {
-            membership::begin(&node).await?;
-            node.follow().await;
-        }
-        membership::spawn(&node);
-        leader::spawn(&node);
-        store_conditions::spawn(&node);
-        Ok(node)
+        })
     }
 }

@@ -91,7 +91,7 @@ pub async fn begin(
     })
 }
 
-async fn import_catalog(
+pub(super) async fn import_catalog(
     control: &Control,
     cluster: &str,
     plan: &RecoveryPlan,

@@ -21,7 +21,8 @@ use std::time::Duration;
 use headwater_cluster::{ImageRef, ReplicaSet, State};
 use headwater_model::{Epoch, Incarnation, ReplicaSetId};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_store::objects::StoreError;
+use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::OplogStore;
 use headwater_store::pack::PackSettings;
 use headwater_store::repository::Repository;
@@ -88,6 +89,8 @@ pub struct ReplicaSetContext {
     /// The children that were refused as stale, and when.
     fenced: parking_lot::Mutex<BTreeMap<&'static str, Instant>>,
     stores: Mutex<Option<Stores>>,
+    /// See [`ReplicaSetContext::cursors`].
+    own_cursors: MemoryObjects,
     /// When this node became the owner.
     pub opened: Instant,
 }
@@ -151,6 +154,7 @@ impl ReplicaSetContext {
             epoch,
             fenced: parking_lot::Mutex::default(),
             stores: Mutex::new(None),
+            own_cursors: MemoryObjects::new(),
             opened: Instant::now(),
         }
     }
@@ -170,6 +174,14 @@ impl ReplicaSetContext {
                 Err(Refusal::new(RefusalKind::Unavailable, message))
             }
             _ => Ok((state, record)),
+        }
+    }
+
+    /// Where the cursors of restores are kept. A reader keeps its own in memory: those in the store belong to the owner.
+    pub fn cursors(&self) -> &dyn Objects {
+        match self.epoch {
+            Some(_) => self.repository.objects(),
+            None => &self.own_cursors,
         }
     }
 

@@ -28,7 +28,7 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
     if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
         return Ok(text);
     }
-    let put = set.repository.objects().put(&key(&set.id, restore), text.into()).await;
+    let put = set.cursors().put(&key(&set.id, restore), text.into()).await;
     put.map(|()| IN_THE_STORE.to_owned()).map_err(|e| e.to_string())
 }
 
@@ -41,7 +41,7 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
     match kept {
         "" => Ok(Cursor::default()),
         IN_THE_STORE => {
-            let stored = set.repository.objects().get(&key(&set.id, restore)).await?;
+            let stored = set.cursors().get(&key(&set.id, restore)).await?;
             serde_json::from_slice(&stored).map_err(damaged)
         }
         text => serde_json::from_str(text).map_err(damaged),
@@ -51,13 +51,13 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
 /// Removes the stored cursors of restores that will not go on.
 pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bool) -> Result<(), StoreError> {
     let all = folder(&set.id);
-    for found in set.repository.objects().list(&all).await? {
+    for found in set.cursors().list(&all).await? {
         let id = found
             .key
             .strip_prefix(&all)
             .and_then(|rest| rest.split('/').next()?.parse().ok());
         if id.is_some_and(|id| !goes_on(id)) {
-            set.repository.objects().delete(&found.key).await?;
+            set.cursors().delete(&found.key).await?;
         }
     }
     Ok(())
@@ -65,6 +65,6 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 
 /// Removes the stored cursor of a restore that is over.
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
-    let removed = set.repository.objects().delete(&key(&set.id, restore)).await;
+    let removed = set.cursors().delete(&key(&set.id, restore)).await;
     tidied("the cursor of a restore", removed);
 }

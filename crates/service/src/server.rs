@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use actix_http::HttpService;
@@ -30,6 +30,8 @@ const DRAIN_SECONDS: u64 = 10;
 pub struct Listen {
     /// The address.
     pub at: SocketAddr,
+    /// A socket that is bound to it already, for a caller that lets the system choose the port.
+    pub socket: Option<TcpListener>,
     /// The TLS settings; `None` for connections without TLS. With them, plain connections are refused.
     pub tls: Option<TlsAcceptor>,
 }
@@ -43,7 +45,7 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let wiring = crate::wiring(backup, door);
-    let Listen { at, tls } = listen;
+    let Listen { at, socket, tls } = listen;
     let secured = tls.is_some();
     let builder = actix_server::Server::build()
         .workers(WORKERS)
@@ -69,7 +71,11 @@ pub async fn serve(
             .h1(map_config(app, |_| AppConfig::default()));
         fn_service(move |stream| accept(stream, tls.clone())).and_then(http)
     };
-    let server = builder.bind("service", at, factory)?.run();
+    let bound = match socket {
+        Some(socket) => builder.listen("service", socket, factory),
+        None => builder.bind("service", at, factory),
+    };
+    let server = bound?.run();
     tracing::info!(listen = %at, tls = secured, "service listens");
     let handle = server.handle();
     let stopping = async move {

@@ -9,6 +9,7 @@ use super::answer::Answer;
 use super::listing::Listing;
 use super::{Limits, columns, printable};
 use crate::cli::deployment_name::Named;
+use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id};
 use crate::client::Client;
@@ -70,9 +71,16 @@ pub struct Query {
     canonical: bool,
     #[command(flatten)]
     limits: Limits,
+    #[command(flatten)]
+    from: FromStore,
 }
 
 impl Query {
+    /// The store that the command reads by itself, if it names one.
+    pub fn store(&self) -> Option<Wanted> {
+        self.from.wanted(self.source.as_ref().map(|named| &named.deployment))
+    }
+
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if format == Format::Json && !self.fields.is_empty() {

@@ -1,0 +1,165 @@
+//! `--store`: a command reads the backups without a daemon.
+//!
+//! The command starts a node within its own process, which serves it on a port of the loopback interface with a random key.
+//! So options, plans and output are those of a daemon, from the same code.
+
+use std::fs::Permissions;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args};
+use headwater_actors::recovery::plan::Report;
+use headwater_actors::{Backup, NodeContext, Outlines, Readers, Tuning};
+use headwater_config::keys as settings_keys;
+use headwater_model::{DeploymentName, KeyRole, Ts};
+use headwater_protocol::internal::ClusterKey;
+use headwater_service::{Listen, PeerEndpoint};
+use headwater_store::backend::open::Access;
+
+use crate::cli::daemon;
+use crate::client::Client;
+use crate::exit::Exit;
+use crate::failure::{Failure, Outcome, file_fault};
+use crate::output::Format;
+use crate::recover::Recovery;
+use crate::{keys, local, logging, restore_point};
+
+/// The options of a command that can read a store by itself.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Without a daemon")]
+#[command(group(ArgGroup::new("without_daemon").multiple(true).args(["store", "config"])))]
+pub struct FromStore {
+    /// Read this storage of backups, and ask no daemon; a key or a mount that can only read is enough
+    #[arg(long, value_name = "URI")]
+    store: Option<String>,
+    /// Read the storage that this settings file of a daemon names, with its store of the oplog and its master keys
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// File with the master key, if the deployment is encrypted
+    #[arg(long, value_name = "FILE", requires = "without_daemon")]
+    master_key_file: Option<PathBuf>,
+}
+
+/// A store, and the one deployment that a command reads of it, if it names one.
+pub struct Wanted {
+    options: FromStore,
+    deployment: Option<DeploymentName>,
+}
+
+impl FromStore {
+    /// What to read; `None` if a daemon is asked.
+    pub fn wanted(&self, deployment: Option<&DeploymentName>) -> Option<Wanted> {
+        (self.store.is_some() || self.config.is_some()).then(|| Wanted {
+            options: self.clone(),
+            deployment: deployment.cloned(),
+        })
+    }
+}
+
+impl Wanted {
+    /// Runs a command with a client of the store.
+    pub async fn run(self, format: Format, command: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
+        logging::start(logging::LogFormat::Text, true);
+        // It may get documents that do not fit into memory.
+        let scratch = tempfile::Builder::new()
+            .prefix("headwater-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir();
+        let scratch = scratch.map_err(|e| file_fault("make a directory in", &std::env::temp_dir(), &e))?;
+        let backup = self.open(format, scratch.path()).await?;
+        let key = keys::new_api_key();
+        backup.admit(&key, KeyRole::Admin, "command").await?;
+        let cannot_serve =
+            |e: std::io::Error| Failure::new(Exit::Failed, format!("cannot listen on the loopback interface: {e}"));
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(cannot_serve)?;
+        let at = socket.local_addr().map_err(cannot_serve)?;
+        // No other daemon has this key.
+        let door = PeerEndpoint {
+            key: ClusterKey::new(&keys::new_api_key()),
+            cluster: String::new(),
+            node: 0,
+            server: backup.server(),
+        };
+        let listen = Listen {
+            at,
+            socket: Some(socket),
+            tls: None,
+        };
+        let access = local::Access {
+            services: vec![format!("http://{at}")],
+            key,
+            ca_pem: None,
+        };
+        let client = Client::new(access)?.of_own_process();
+        tokio::select! {
+            biased;
+            served = headwater_service::serve(backup.clone(), door, listen, std::future::pending()) => served.map_err(cannot_serve),
+            refusal = backup.carry_out_restores() => Err(refusal.into()),
+            outcome = command(&client) => outcome,
+        }
+    }
+
+    async fn open(self, format: Format, scratch: &Path) -> Outcome<Backup> {
+        let FromStore {
+            store,
+            config,
+            master_key_file,
+        } = self.options;
+        let master_keys = master_key_file.map(|path| path.display().to_string());
+        let flags = [
+            (settings_keys::STORE_URI, "--store", store),
+            (
+                settings_keys::ENCRYPTION_MASTER_KEY_FILE,
+                "--master-key-file",
+                master_keys,
+            ),
+        ];
+        let settings = daemon::settings(flags, config.as_deref())?;
+        let recovery = Recovery::open(&settings, Access::Read, self.deployment.as_ref()).await?;
+        let plan = recovery.plan().map_err(|_| {
+            let failure = Failure::new(Exit::NotFound, format!("{} holds no backup", settings.store));
+            failure.help("give the same --store, or the same settings file, as the daemons have")
+        })?;
+        if format == Format::Table {
+            eprintln!("{}", origin(&plan.report));
+        }
+        for loss in &plan.report.losses {
+            eprintln!("warning: {loss}");
+        }
+        let (host, control, objects, keyring) = recovery.into_reader(plan).await?;
+        Ok(Backup::reading(NodeContext {
+            host,
+            node: control.node(),
+            control,
+            objects,
+            outlines: Outlines::default(),
+            readers: Readers::default(),
+            tuning: Tuning {
+                scratch: Some(scratch.to_owned()),
+                threads: 0,
+                keyring,
+                ..Tuning::default()
+            },
+        }))
+    }
+}
+
+/// What was read, and how new it is. A catalog is written within a second of a change, so the oplog shows the age.
+fn origin(report: &Report) -> String {
+    let tips = report
+        .replica_sets
+        .iter()
+        .filter_map(|set| set.oplog.as_ref()?.1.parse::<Ts>().ok());
+    let until = tips.min().map(|tip| {
+        format!(
+            "; it has the changes up to {}",
+            restore_point::position_here(tip.into())
+        )
+    });
+    let catalog = report.catalog.as_deref().unwrap_or("no catalog");
+    format!(
+        "reading the store without a daemon, by {catalog}{}",
+        until.unwrap_or_default()
+    )
+}
