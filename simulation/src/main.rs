@@ -19,6 +19,7 @@ options: --lite           simulations without faults
          --plant NAME     adds a mutant: a bug that an oracle must find
          --drill          every database is dropped, and ten days pass
          --diverge        the source differs from its oplog
+         --store          the store hangs, fails an fsync, and loses a block
          --hash           prints the hash of every seed's trace";
 
 struct Arguments {
@@ -84,6 +85,7 @@ fn arguments() -> Result<Arguments, String> {
             "--lite" => parsed.options.mode = Mode::Lite,
             "--drill" => parsed.options.drill = Some(Drill::Ransom),
             "--diverge" => parsed.options.drill = Some(Drill::Divergence),
+            "--store" => parsed.options.drill = Some(Drill::Store),
             "--plant" => {
                 let name = value()?;
                 parsed.options.mutant =
@@ -111,6 +113,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
     let drill = match options.drill {
         Some(Drill::Ransom) => " --drill",
         Some(Drill::Divergence) => " --diverge",
+        Some(Drill::Store) => " --store",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

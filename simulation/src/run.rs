@@ -20,7 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    bit_rot, chaos, cluster_restores, divergence, drill, entropy, members, mutants_active, time, trace, user_actions,
+    bit_rot, chaos, cluster_restores, divergence, drill, entropy, members, mutants_active, store_drill, time, trace,
+    user_actions,
 };
 
 /// The options of a run.
@@ -43,6 +44,8 @@ pub enum Drill {
     Ransom,
     /// See [`divergence`].
     Divergence,
+    /// See [`store_drill`].
+    Store,
 }
 
 /// The result of a run.
@@ -141,6 +144,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     match options.drill {
         Some(Drill::Ransom) => drill::adapt(&mut draw),
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
+        Some(Drill::Store) => store_drill::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -152,6 +156,10 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Ransom) => drill::ransom(&world).await,
         Some(Drill::Divergence) => {
             let failed = divergence::drill(&world).await.err();
+            world.parts.oracle.violation().or(failed)
+        }
+        Some(Drill::Store) => {
+            let failed = store_drill::drill(&world).await.err();
             world.parts.oracle.violation().or(failed)
         }
         None => phases(&world).await,

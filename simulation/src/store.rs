@@ -3,7 +3,7 @@
 //! A call takes effect in the middle of its duration, so a process that is killed while it waits does not know whether it
 //! did.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::mutants::{self, Mutant};
 use crate::process::KillSwitch;
-use crate::trace;
+use crate::{time, trace};
 
 /// How slow and unreliable a store is.
 #[derive(Clone, Copy, Debug)]
@@ -49,12 +49,22 @@ struct DelayedWrite {
 
 /// The longest delay of such a write.
 const LATE_MS: u64 = 20_000;
+/// How often a call that hangs looks whether it may go on.
+const HANG_POLL_MS: u64 = 250;
 
 struct StoreFaults {
     rng: StdRng,
     draw: StoreDraw,
     outage_until: Option<Instant>,
     full: bool,
+    /// Since when no call ends, in the time of the simulation.
+    hangs_since_ms: Option<u64>,
+    /// Whether the fsync of the next oplog slice fails.
+    fails_fsync: bool,
+    /// The processes whose fsync has failed. They can write no more.
+    failed_processes: BTreeSet<u64>,
+    /// The objects that can be read and are not durable.
+    not_durable: BTreeSet<String>,
     late: Vec<DelayedWrite>,
     /// Checksums of everything that was ever written, for the oracles.
     written: BTreeMap<[u8; 32], String>,
@@ -100,6 +110,10 @@ impl Store {
                 draw,
                 outage_until: None,
                 full: false,
+                hangs_since_ms: None,
+                fails_fsync: false,
+                failed_processes: BTreeSet::new(),
+                not_durable: BTreeSet::new(),
                 late: Vec::new(),
                 written: BTreeMap::new(),
                 last_slice: None,
@@ -129,6 +143,23 @@ impl Store {
         trace::mark("store: outage");
         trace::line(&format!("store: outage of {} ms", span.as_millis()));
         self.lock().outage_until = Some(Instant::now() + span);
+    }
+
+    /// While the store hangs, no call ends.
+    pub fn set_hanging(&self, hangs: bool) {
+        trace::line(if hangs { "store: hangs" } else { "store: answers" });
+        self.lock().hangs_since_ms = hangs.then(time::elapsed_ms);
+    }
+
+    /// Since when the store hangs, in the time of the simulation.
+    pub fn hangs_since_ms(&self) -> Option<u64> {
+        self.lock().hangs_since_ms
+    }
+
+    /// Lets the fsync of the next oplog slice fail, as in a directory: the slice can be read, and is not durable.
+    pub fn fail_next_fsync(&self) {
+        trace::line("store: the next fsync fails");
+        self.lock().fails_fsync = true;
     }
 
     /// While the store is full, it accepts no writes.
@@ -168,6 +199,9 @@ impl Store {
             return true;
         }
         let key = self.lock().written.get(blake3::hash(bytes).as_bytes()).cloned();
+        if key.as_ref().is_some_and(|key| self.lock().not_durable.contains(key)) {
+            return false;
+        }
         let found = key.and_then(|key| self.objects.get(&key).now_or_never());
         if found.is_some_and(|found| found.is_ok_and(|found| found == bytes)) {
             return true;
@@ -296,6 +330,12 @@ impl FaultyStore {
         let writes = !matches!(call, Call::Read);
         let (first, second, fate) = self.store.fate(writes);
         wait(first).await;
+        while self.store.hangs_since_ms().is_some() {
+            wait(HANG_POLL_MS).await;
+        }
+        if writes && self.store.lock().failed_processes.contains(&self.process) {
+            return Err(not_durable(key));
+        }
         self.store.settle().await?;
         trace::fine(&format!("store {}{key}", if writes { "writes " } else { "" }));
         if !self.life.is_alive() {
@@ -324,6 +364,13 @@ impl FaultyStore {
         };
         wait(second).await;
         answer
+    }
+}
+
+fn not_durable(key: &str) -> StoreError {
+    StoreError::NotDurable {
+        key: key.to_owned(),
+        detail: "input/output error".to_owned(),
     }
 }
 
@@ -356,6 +403,12 @@ impl Objects for FaultyStore {
                 .await?;
             if put == Put::Created {
                 self.store.record(key, &bytes, self.process);
+                let mut troubles = self.store.lock();
+                if mutants::is_slice(key) && std::mem::take(&mut troubles.fails_fsync) {
+                    troubles.failed_processes.insert(self.process);
+                    troubles.not_durable.insert(key.to_owned());
+                    return Err(not_durable(key));
+                }
             }
             Ok(put)
         };
@@ -396,6 +449,15 @@ impl Objects for FaultyStore {
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.call(key, Call::Delete, self.store.objects.delete(key)).await
+    }
+
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        let mut troubles = self.store.lock();
+        if troubles.failed_processes.contains(&self.process) {
+            return Err(not_durable(key));
+        }
+        troubles.not_durable.remove(key);
+        Ok(())
     }
 }
 

@@ -372,6 +372,15 @@ fn a_source_that_differs_from_its_oplog_is_found_and_repaired() {
 }
 
 #[test]
+fn a_store_that_hangs_fails_an_fsync_or_loses_a_block_shows_it_and_the_backup_recovers() {
+    let drill = Options {
+        drill: Some(Drill::Store),
+        ..SWARM
+    };
+    none_failed(&all(0..8, drill));
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_two_processes() {
     let hashes = |threads: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))

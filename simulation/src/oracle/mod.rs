@@ -311,6 +311,9 @@ impl Oracle {
         self.judge(|inner, _| inner.applied.status(process, several, status));
         let span_ms = (asked_ms, time::elapsed_ms());
         self.judge(|inner, _| inner.shown.status(span_ms, &self.sets, status));
+        if let Some(since_ms) = self.store().hangs_since_ms() {
+            self.judge(|_, _| shown::Shown::hanging(asked_ms.saturating_sub(since_ms), status));
+        }
     }
 
     /// Judges a new control state of a daemon.

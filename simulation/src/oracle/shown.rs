@@ -1,4 +1,4 @@
-//! Checks that a backup that is shown as protected is up to date.
+//! Checks that a backup that is shown as protected is up to date, and has a store that answers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,14 +14,25 @@ const WITHIN_MS: u64 = 10_000;
 const TOLERANCE_S: u32 = 10;
 /// The lag from which on a backup counts as behind.
 const BEHIND_S: u32 = 300;
+/// A store that hangs must show within this time.
+const HANG_SHOWS_MS: u64 = 60_000;
 
 /// A backup that is shown as better than it is.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("shown as protected means protected: {set} shows a lag of {shown_s} s, and is {lag_s} s behind its source")]
-pub struct OverstatedStatus {
-    set: ReplicaSetId,
-    shown_s: u64,
-    lag_s: u32,
+pub enum OverstatedStatus {
+    /// Its lag is greater.
+    #[error("shown as protected means protected: {set} shows a lag of {shown_s} s, and is {lag_s} s behind its source")]
+    Lag {
+        /// The replica set.
+        set: ReplicaSetId,
+        /// The lag that is shown.
+        shown_s: u64,
+        /// The true lag.
+        lag_s: u32,
+    },
+    /// Its store hangs.
+    #[error("shown as protected means protected: the store of {0} has not answered for a minute")]
+    Store(ReplicaSetId),
 }
 
 /// The times of the newest entries of the source's replica sets, by name, at recent moments.
@@ -29,6 +40,18 @@ pub struct OverstatedStatus {
 pub struct Shown(VecDeque<(u64, BTreeMap<String, u32>)>);
 
 impl Shown {
+    /// Judges a status that was asked for when the store had hung for so long.
+    pub fn hanging(hung_ms: u64, status: &Status) -> Result<(), OverstatedStatus> {
+        let protected = status
+            .replica_sets
+            .iter()
+            .find(|set| set.state == Some(BackupState::Protected));
+        match protected.filter(|_| hung_ms >= HANG_SHOWS_MS) {
+            Some(set) => Err(OverstatedStatus::Store(set.name.clone())),
+            None => Ok(()),
+        }
+    }
+
     /// Judges the status that a daemon was asked for at `asked_ms`, and that arrived at `now_ms`.
     pub fn status(
         &mut self,
@@ -57,7 +80,7 @@ impl Shown {
             };
             let lag_s = newest.saturating_sub(tip.t).saturating_sub(TOLERANCE_S);
             if is_protected && (u64::from(lag_s) > shown_s || lag_s > BEHIND_S) {
-                return Err(OverstatedStatus {
+                return Err(OverstatedStatus::Lag {
                     set: shown.name.clone(),
                     shown_s,
                     lag_s: lag_s + TOLERANCE_S,

@@ -1,0 +1,201 @@
+//! The store drill: while users write, the store hangs, fails an fsync, and loses a block of the head. Each must show in the
+//! status, and the backup must become whole again without an initial sync.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_head::tree::{Cursor, Position};
+use headwater_head::{Head, Image};
+use headwater_host::Host;
+use headwater_model::{BackupState, BlockId, ReplicaSetId};
+use headwater_protocol::admin::At;
+use headwater_protocol::integrity::{CheckRequest, CheckState};
+use headwater_store::objects::Objects;
+use headwater_store::pack::format::{PackIndex, read_end};
+use headwater_store::repository::Repository;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use tokio::time::{Instant, sleep};
+
+use crate::drill::newest;
+use crate::oracle::Violation;
+use crate::scenario::Draw;
+use crate::user::UserRequest;
+use crate::world::World;
+use crate::{bit_rot, run, trace, user_actions};
+
+/// The trouble of a store must show within this time.
+const SHOWS_WITHIN: Duration = Duration::from_secs(60);
+/// How long a backup may take to become protected.
+const RECOVERS_WITHIN: Duration = Duration::from_secs(300);
+/// Comparisons under load; a document that changes during each look is left to the next one.
+const COMPARISONS: usize = 5;
+
+/// Sets up one replica set and daemons of this release, and keeps all snapshots.
+pub fn adapt(draw: &mut Draw) {
+    (draw.cluster, draw.short_window) = (None, None);
+    draw.workload.documents = draw.workload.documents.max(200);
+    draw.workload.rate = draw.workload.rate.min(10);
+}
+
+fn failed(why: impl ToString) -> Violation {
+    Violation::Drill(why.to_string())
+}
+
+/// Runs the drill.
+pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+    let protecting = world.clone();
+    tokio::task::spawn_local(async move { user_actions::protect(&protecting).await });
+    // Users go on writing, and all other faults end.
+    world.heal();
+    world.faults.set(true);
+    let (id, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
+    let store = world.parts.oracle.store();
+    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await?;
+
+    store.set_hanging(true);
+    until_shown(
+        world,
+        BackupState::StoreUnreachable,
+        "the store does not answer",
+        SHOWS_WITHIN,
+    )
+    .await?;
+    sleep(SHOWS_WITHIN).await;
+    store.set_hanging(false);
+    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await?;
+
+    store.fail_next_fsync();
+    until_shown(
+        world,
+        BackupState::StoreUnreachable,
+        "an fsync of the store failed",
+        SHOWS_WITHIN,
+    )
+    .await?;
+    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await?;
+
+    let mut rng = world.parts.rng("store drill");
+    let incarnation = incarnation(world).await;
+    lose_a_block(world, &id, &mut rng).await?;
+    bit_rot::restart(world, &mut rng).await?;
+    heal(world, &id).await?;
+    world.heal();
+    let end = newest(&source);
+    if let Some(stuck) = run::converge_despite(world, Some("damaged")).await {
+        return Err(stuck);
+    }
+    if incarnation != self::incarnation(world).await {
+        return Err(failed("a new initial sync began"));
+    }
+    let restored = user_actions::restore(world, 0, &id, At::Position(end.into()), true).await;
+    restored
+        .map(drop)
+        .ok_or_else(|| failed(format!("{end} was not restored")))
+}
+
+/// Waits until the status has this state, with an open alert that has this text unless all is well.
+async fn until_shown(world: &World, state: BackupState, text: &str, within: Duration) -> Result<(), Violation> {
+    let (began, mut last) = (Instant::now(), None);
+    while began.elapsed() < within {
+        last = user_actions::status(world, 0).await;
+        if let Some(status) = &last
+            && status
+                .deployments
+                .first()
+                .is_some_and(|deployment| deployment.state == state)
+            && (state.is_well() || status.alerts.iter().any(|alert| alert.contains(text)))
+        {
+            return Ok(());
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    Err(failed(format!(
+        "the backup was not shown as {state} within {within:?}: {last:?}"
+    )))
+}
+
+async fn incarnation(world: &World) -> Option<u64> {
+    Some(
+        user_actions::status(world, 0)
+            .await?
+            .replica_sets
+            .first()?
+            .incarnation
+            .0,
+    )
+}
+
+/// Flips a bit in every copy of one block of the newest image.
+async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Result<(), Violation> {
+    let store = world.parts.oracle.store();
+    let contents = store.bare().contents();
+    let name = contents.keys().rfind(|key| key.contains("/images/"));
+    let name = name
+        .and_then(|key| key.rsplit('/').next())
+        .ok_or_else(|| failed("there is no image"))?;
+    let incarnation = incarnation(world).await.ok_or_else(|| failed("there is no status"))?;
+    let repository = Repository::open_to_read(Arc::new(store.bare()), &Host::real().map_err(failed)?, id);
+    let manifest = repository
+        .images(headwater_model::Incarnation(incarnation))
+        .get(name)
+        .await
+        .map_err(failed)?;
+    let image = Image::decode(&manifest).map_err(failed)?;
+    let head = Head::open(repository.blocks().clone(), image).await.map_err(failed)?;
+    let mut blocks: Vec<BlockId> = Vec::new();
+    for layer in head
+        .collections()
+        .filter(|one| one.namespace().is_kept())
+        .flat_map(|one| one.layers())
+    {
+        let mut cursor = Cursor::new(head.blocks(), Some(&layer.root), None);
+        while let Position::Subtree { level, entry } = cursor.position() {
+            blocks.push(entry.id);
+            match level {
+                0 => cursor.skip(),
+                _ => cursor.open().await.map_err(failed)?,
+            }
+        }
+    }
+    let lost = blocks.choose(rng).ok_or_else(|| failed("the image has no block"))?;
+    trace::line(&format!("block {lost} is lost"));
+    for (key, pack) in store
+        .bare()
+        .contents()
+        .into_iter()
+        .filter(|(key, _)| key.ends_with(".pack"))
+    {
+        let Ok(PackIndex::Index(entries)) = read_end(pack.len() as u64, &pack) else {
+            continue;
+        };
+        if let Some(entry) = entries.iter().find(|entry| entry.id == *lost) {
+            let mut rotten = pack.to_vec();
+            rotten[(entry.offset + entry.stored / 2) as usize] ^= 0x10;
+            store.record_rotten(pack);
+            store.bare().put(&key, rotten.into()).await.map_err(failed)?;
+        }
+    }
+    world.rotten.set(true);
+    Ok(())
+}
+
+/// Verifies all data, and compares with the source until nothing is left open.
+async fn heal(world: &World, id: &ReplicaSetId) -> Result<(), Violation> {
+    let mut last = None;
+    for source in [false].into_iter().chain([true; COMPARISONS]) {
+        let request = CheckRequest {
+            source,
+            data: true,
+            ..CheckRequest::default()
+        };
+        let check = bit_rot::ended(world, UserRequest::Check(id.deployment().clone(), request), None).await?;
+        trace::line(&format!("the check ended: {check:?}"));
+        if source && check.state == CheckState::Sound {
+            return Ok(());
+        }
+        last = Some(check);
+    }
+    Err(failed(format!("the lost block was not replaced: {last:?}")))
+}
