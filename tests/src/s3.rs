@@ -1,4 +1,4 @@
-//! MinIO on a free port, with one bucket.
+//! MinIO or SeaweedFS on a free port, with one bucket.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
@@ -25,7 +25,7 @@ const REGION: &str = "us-east-1";
 #[derive(Debug)]
 pub struct S3 {
     port: u16,
-    _process: Process,
+    process: Process,
     _folder: TempDir,
 }
 
@@ -53,7 +53,7 @@ impl S3 {
         .await?;
         Ok(S3 {
             port,
-            _process: process,
+            process,
             _folder: folder,
         })
     }
@@ -63,9 +63,73 @@ impl S3 {
         self.port
     }
 
+    /// Its process, to freeze it.
+    pub fn process(&self) -> &Process {
+        &self.process
+    }
+
     /// The URI of a store below `prefix`.
     pub fn uri(&self, prefix: &str) -> String {
         uri(self.port, prefix)
+    }
+}
+
+/// SeaweedFS on free ports, with the same bucket and key. Dropping it kills it and removes its contents.
+#[derive(Debug)]
+pub struct SeaweedFs {
+    /// The port of its S3 service.
+    pub port: u16,
+    _process: Process,
+    _folder: TempDir,
+}
+
+impl SeaweedFs {
+    /// Starts the server, and installs it first if necessary.
+    pub async fn start() -> Result<SeaweedFs> {
+        let (port, folder) = (free_port()?, tempfile::tempdir()?);
+        let (log, keys) = (folder.path().join("weed.log"), folder.path().join("s3.json"));
+        let identity = serde_json::json!({
+            "name": KEY_ID, "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET }],
+            "actions": ["Admin", "Read", "Write", "List"],
+        });
+        std::fs::write(&keys, serde_json::json!({ "identities": [identity] }).to_string())?;
+        let mut command = Command::new(xtask::tools::program("weed")?);
+        command
+            .args([
+                "server",
+                "-ip=127.0.0.1",
+                "-ip.bind=127.0.0.1",
+                "-master.telemetry=false",
+            ])
+            .args([
+                "-master.volumeSizeLimitMB=64",
+                "-volume.max=100",
+                "-s3",
+                "-s3.port.iceberg=0",
+            ])
+            .args([format!("-s3.port={port}"), format!("-s3.config={}", keys.display())])
+            .arg(format!("-dir={}", folder.path().display()))
+            .env("HOME", folder.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(&log)?);
+        for server in ["master", "volume", "filer"] {
+            command.arg(format!("-{server}.port={}", free_port()?));
+        }
+        for server in ["master", "volume", "filer", "s3"] {
+            command.arg(format!("-{server}.port.grpc={}", free_port()?));
+        }
+        let mut process = Process::start("weed", &mut command)?;
+        process.until_it_listens(port, &log).await?;
+        until("SeaweedFS to create a bucket", || async {
+            Ok(create_bucket(port).await?.then_some(()))
+        })
+        .await?;
+        Ok(SeaweedFs {
+            port,
+            _process: process,
+            _folder: folder,
+        })
     }
 }
 

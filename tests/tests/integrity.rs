@@ -10,13 +10,18 @@ use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Authority, Headwater, Hook, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use serde_json::Value;
 
+/// A daemon that leaves damage as it is, and does not read lost ranges from the source by itself.
+fn without_healing(env: &TestEnvironment) -> Result<Headwater> {
+    Ok(env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s"))
+}
+
 async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     let text = |id: i32| format!("{:x}", md5_like(id)).repeat(20);
     shop.insert_many((0..4000).map(|id| doc! { "_id": id, "text": text(id) }))
         .await?;
-    let mut headwater = env.headwater()?;
+    let mut headwater = without_healing(env)?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
     until_stored(&headwater, source.mark("begun").await?).await?;
@@ -162,7 +167,7 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     shop.insert_many((0..500).map(|id| doc! { "_id": id, "text": md5_like(id) as i64 }))
         .await?;
-    let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_WEBHOOK", &hook.url("http"));
+    let mut headwater = without_healing(&env)?.with_env("HEADWATER_ALERTS_WEBHOOK", &hook.url("http"));
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
 

@@ -217,7 +217,25 @@ async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move(
     for (number, truth) in instants.iter().enumerate() {
         is_restored(truth, &headwater, &target, &instant(truth.at), &format!("i{number}")).await?;
     }
+    let last = instants.last().context("no instant")?;
+    the_store_alone_gives_the_same(&env, &headwater, &instant(last.at)).await?;
     members_are_checked_by_hand(&headwater).await
+}
+
+/// Restores the whole cluster with the daemon, and with `--store`.
+async fn the_store_alone_gives_the_same(env: &TestEnvironment, headwater: &Headwater, at: &str) -> Result<()> {
+    let store = format!("--store=file:{}", headwater.node_folder().join("store").display());
+    let mut restored = Vec::new();
+    for from in [&[][..], &[store.as_str()]] {
+        let folder = env.new_folder("dump")?.join("out");
+        let to = format!("--to-dir={}", folder.display());
+        headwater
+            .json(&[&["restore", "shop", "--at", at, &to], from].concat())
+            .await?;
+        restored.push(std::fs::read(folder.join("bank/accounts.bson"))?);
+    }
+    ensure!(!restored[0].is_empty() && restored[0] == restored[1]);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

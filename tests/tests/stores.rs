@@ -14,7 +14,7 @@ use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::conformance;
 use headwater_store::objects::{Objects, Put, StoreError};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
-use headwater_tests::{Azure, ReplicaSetSpec, S3, TestEnvironment, azure, s3};
+use headwater_tests::{Authority, Azure, Hook, ReplicaSetSpec, S3, TestEnvironment, azure, s3};
 
 type Opening = BoxFuture<'static, Result<Arc<dyn Objects>, StoreError>>;
 
@@ -40,6 +40,29 @@ async fn s3_conforms() -> Result<()> {
     let store = opener(&service.uri(""), None)?().await?;
     store.put_new("a/b", Bytes::from_static(b"x")).await?;
     ensure!(store.list("").await?.iter().any(|object| object.key == "a/b"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs SeaweedFS"]
+async fn seaweedfs_conforms() -> Result<()> {
+    let service = s3::SeaweedFs::start().await?;
+    Ok(conformance::check(&opener(&s3::uri(service.port, "some/prefix"), None)?).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistake_in_the_address_of_a_bucket_is_named() -> Result<()> {
+    let (folder, server) = (tempfile::tempdir()?, Hook::start().await?);
+    server.speak_tls(&Authority::new(folder.path())?.sign("bucket")?)?;
+    let secured = server.url("https").split('/').take(3).collect::<Vec<_>>().join("/");
+    for (endpoint, named) in [
+        ("http://127.0.0.1:1&pathStyle=false", "pathStyle"),
+        (&secured, "caFile"),
+    ] {
+        let uri = format!("s3://id:secret@backups/p?region=us-east-1&endpoint={endpoint}");
+        let error = opener(&uri, None)?().await.err().context("it opened")?.to_string();
+        ensure!(error.contains(named) && !error.contains("retries"), "{error}");
+    }
     Ok(())
 }
 

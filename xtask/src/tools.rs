@@ -12,7 +12,7 @@ use crate::conda::Bundle;
 const MONGOSH: &str = "2.12.0";
 const PYMONGO: &str = "4.20.3";
 
-const BUNDLES: [Bundle; 4] = [
+const BUNDLES: [Bundle; 5] = [
     Bundle {
         groups: &["mongo-tools"],
         programs: &["mongodump", "mongoexport", "mongorestore"],
@@ -20,6 +20,10 @@ const BUNDLES: [Bundle; 4] = [
     Bundle {
         groups: &["minio"],
         programs: &["minio"],
+    },
+    Bundle {
+        groups: &["seaweedfs"],
+        programs: &["weed"],
     },
     Bundle {
         groups: &["cargo-nextest"],

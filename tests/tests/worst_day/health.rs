@@ -1,0 +1,85 @@
+//! The state names the store when that hangs, is emptied, or fails an fsync.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use headwater_model::BackupState;
+use headwater_tests::daemon_logs::VERBOSE_LOG;
+use headwater_tests::shown::everywhere;
+use headwater_tests::verification::comes_back;
+use headwater_tests::{S3, TestEnvironment, until};
+
+use crate::shop::{self, protect, text};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_that_hangs_is_unreachable_until_it_answers_again() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = (shop::source(&env).await?, S3::start().await?);
+    let mut headwater = env.headwater()?.with_store(&service.uri("p"));
+    protect(&mut headwater, &source, &[]).await?;
+    service.process().freeze()?;
+    let reason = everywhere(&headwater, "default", BackupState::StoreUnreachable).await?;
+    ensure!(reason.contains("the store"), "{reason}");
+    service.process().resume()?;
+    comes_back(&env, &headwater, &source).await?;
+    let is_well = |status: &serde_json::Value| (status["deployments"][0]["state"] == "protected").then_some(());
+    headwater.until("the state protected", &["status"], is_well).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_is_emptied_is_damaged_and_so_are_its_snapshots() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("the store no longer records");
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?;
+    protect(&mut headwater, &source, &[]).await?;
+    headwater.daemon()?.freeze()?;
+    let store = headwater.node_folder().join("store");
+    std::fs::remove_dir_all(&store)?;
+    std::fs::create_dir(&store)?;
+    headwater.daemon()?.resume()?;
+    let is_marked = |snapshots: &serde_json::Value| snapshots[0]["damaged"].as_str().map(drop);
+    headwater
+        .until("a damaged snapshot", &["snapshot", "list"], is_marked)
+        .await?;
+    let reason = everywhere(&headwater, "default", BackupState::Damaged).await?;
+    ensure!(reason.contains("the store has lost"), "{reason}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_failed_fsync_nothing_is_acknowledged_and_the_daemon_ends() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("fsync");
+    let (library, trigger) = (env.path().join("failing_fsync.so"), env.path().join("fail"));
+    let code = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/worst_day/failing_fsync.c");
+    ensure!(
+        Command::new("cc")
+            .args(["-shared", "-fPIC", code, "-o", text(&library)?])
+            .status()?
+            .success()
+    );
+    let source = shop::source(&env).await?;
+    let headwater = env.headwater()?.with_env("LD_PRELOAD", text(&library)?);
+    let mut headwater = headwater
+        .with_env("FAILING_FSYNC", text(&trigger)?)
+        .with_env("HEADWATER_LOG", VERBOSE_LOG);
+    protect(&mut headwater, &source, &[]).await?;
+    std::fs::write(&trigger, "")?;
+    source.mark("not durable").await?;
+
+    let ended = until("the daemon to end", || {
+        let ended = headwater.daemon().and_then(|daemon| daemon.ended());
+        async { ended }
+    });
+    ensure!(ended.await?.code() == Some(74), "{}", headwater.log_tail("daemon"));
+    let log = std::fs::read_to_string(headwater.log("daemon"))?;
+    let (_, afterwards) = log.split_once("fsync of a folder failed").context("no fsync failed")?;
+    ensure!(!afterwards.contains("oplog slice stored"), "{afterwards}");
+    ensure!(
+        afterwards.contains("store_unreachable:default/rs0"),
+        "no alert began: {afterwards}"
+    );
+    headwater.start_daemon().await?;
+    comes_back(&env, &headwater, &source).await.map(drop)
+}

@@ -1,0 +1,7 @@
+//! The hours for which backups are kept: the store is damaged, hangs or denies a right, and the daemons are gone.
+
+mod damage;
+mod health;
+mod rights;
+mod shop;
+mod without_daemon;
