@@ -33,11 +33,11 @@ export function Verification({ member }: { member: string }) {
       <Loaded from={usePoll(() => api.checks({ replica_set: member }))}>
         {({ checks, damage, scrub, last_proof, next_proof_due }) => (
           <>
-            {damage.map(({ object, detail, snapshots }) => (
-              <Notice
-                key={object}
-                tone="bad"
-              >{`${object}: ${detail}. Affected snapshots: ${snapshots.join(", ") || "none"}.`}</Notice>
+            {damage.map(({ object, detail, snapshots, ranges }) => (
+              <Notice key={object} tone="bad">
+                {`${object}: ${detail}. Affected snapshots: ${snapshots.join(", ") || "none"}.`}
+                {ranges?.length ? ` Lost: ${ranges.join("; ")}.` : ""}
+              </Notice>
             ))}
             <Facts
               of={{
