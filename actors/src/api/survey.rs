@@ -16,6 +16,7 @@ use headwater_model::{BackupState, DeploymentName, ReplicaSetId, server_version}
 use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::ContiguousRange;
+use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::api::backup::Backup;
@@ -335,7 +336,10 @@ impl Backup {
         let (_, record) = set.record()?;
         // Before the tip, so that the head is never shown ahead of it.
         let applied = set.live_status.applied();
+        let stores = set.stores(record.incarnation).await;
+        // An oplog whose end is damaged can be read, but nobody knows its tip.
         let oplog_range = oplog_range(&set, &state, record.incarnation).await?;
+        let oplog_range = oplog_range.filter(|_| !matches!(stores, Err(StoreError::Damaged { .. })));
         let mut report = set.live_status.last_report();
         if let Some(read) = report.received {
             let arrived = Some(self.node.failure_detector.earliest_arrival(read));
@@ -378,7 +382,7 @@ impl Backup {
         let hinders = working.min().map(|condition| condition.reason.clone());
         let at_once = facts.trouble.as_ref().map(|(_, text)| text.clone());
         let health = health::of(conditions, facts.is_complete, facts.now_ms);
-        let oplog = match set.stores(record.incarnation).await {
+        let oplog = match stores {
             Ok(stores) => stores.oplog.range().map(|(start, tip)| {
                 let (_, bytes) = stores.oplog.slices_between(start, tip);
                 (start, tip, bytes)

@@ -57,7 +57,7 @@ pub struct FoundIncarnation {
     pub oplog: Option<(Optime, Optime)>,
     /// Stretches that were removed in between, because neither a hold nor the point-in-time window needed them.
     pub oplog_gaps: Vec<(Optime, Optime)>,
-    /// Why the oplog cannot be read.
+    /// Why the oplog cannot be read, or not beyond that range.
     pub oplog_fault: Option<String>,
     /// The documents that images lack, by the name of the image. Only [`super::check_store`] finds them.
     pub lost: BTreeMap<String, Vec<LostRange>>,
@@ -248,7 +248,10 @@ async fn fill(
     }
     let oplog = OplogStore::open(objects.clone(), &prefix(set), set, incarnation).await;
     match separate_damage(oplog)? {
-        Ok(oplog) => (contents.oplog, contents.oplog_gaps) = (oplog.range(), oplog.gaps()),
+        Ok(oplog) => {
+            (contents.oplog, contents.oplog_gaps) = (oplog.range(), oplog.gaps());
+            contents.oplog_fault = oplog.broken_end();
+        }
         Err(fault) => contents.oplog_fault = Some(fault),
     }
     Ok(())

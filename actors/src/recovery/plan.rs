@@ -440,7 +440,7 @@ fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, los
         (_, fault) => {
             let fault = fault.clone().unwrap_or_else(|| "there is none".to_owned());
             losses.push(format!(
-                "the oplog of {set} cannot be used: {fault}; it needs a new initial sync"
+                "the oplog of {set} cannot be continued: {fault}; it needs a new initial sync"
             ));
             return new_incarnation(record, record.incarnation);
         }

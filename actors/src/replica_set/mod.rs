@@ -226,15 +226,25 @@ impl ReplicaSetContext {
         fenced.values().any(|since| since.elapsed() > FENCING_UNEXPLAINED_AFTER)
     }
 
-    /// The stores of an incarnation; those of the current one are opened once.
+    /// The oplog of an incarnation for a reader, also if its end is damaged.
+    pub async fn oplog_to_read(&self, incarnation: Incarnation) -> Result<Arc<OplogStore>, StoreError> {
+        match self.stores(incarnation).await {
+            Err(StoreError::Damaged { .. }) => self.repository.oplog(incarnation).await.map(Arc::new),
+            stores => Ok(stores?.oplog),
+        }
+    }
+
+    /// The stores of an incarnation; those of the current one are opened once. It fails if the oplog cannot be continued.
     pub async fn stores(&self, incarnation: Incarnation) -> Result<Stores, StoreError> {
         let mut cached = self.stores.lock().await;
         if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
             return Ok(stores.clone());
         }
+        let oplog = self.repository.oplog(incarnation).await?;
+        oplog.require_whole_end()?;
         let opened = Stores {
             incarnation,
-            oplog: Arc::new(self.repository.oplog(incarnation).await?),
+            oplog: Arc::new(oplog),
             sync: Arc::new(self.repository.sync(incarnation).await?),
         };
         let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);

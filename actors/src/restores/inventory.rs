@@ -77,15 +77,15 @@ pub async fn oplog_range(
     if retention::is_expired(state, &set.id, incarnation) {
         return Ok(None);
     }
-    let stores = match set.stores(incarnation).await {
+    let oplog = match set.oplog_to_read(incarnation).await {
         Err(StoreError::Damaged { key, detail }) => {
             tracing::warn!(set = %set.id, key, detail, "an oplog is damaged; nothing of it is offered");
             return Ok(None);
         }
-        stores => stores?,
+        oplog => oplog?,
     };
     let floor = retention::oplog_floor(state, &set.id, incarnation).unwrap_or(Optime::ZERO);
-    let range = stores.oplog.range().filter(|(_, tip)| floor <= *tip);
+    let range = oplog.range().filter(|(_, tip)| floor <= *tip);
     Ok(range.map(|(start, tip)| ContiguousRange {
         incarnation,
         start: start.max(floor),

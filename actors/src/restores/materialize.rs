@@ -46,10 +46,7 @@ pub(super) async fn materialize_from(
     let (oplog, until) = match plan.is_whole_image() {
         true if prepared == Prepared::AtEntry => (None, image.applied.ts),
         true => (oplog_to_decide(set, &image).await?, image.applied.ts),
-        false => {
-            let stores = set.stores(plan.incarnation()).await?;
-            (Some(stores.oplog), plan.until)
-        }
+        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
     };
     let oplog = oplog.as_ref();
     let instant = Instant {
@@ -82,8 +79,8 @@ async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Optio
     if image.open_transactions.is_none() || retention::is_expired(&state, &set.id, image.incarnation) {
         return Ok(None);
     }
-    let oplog = match set.stores(image.incarnation).await {
-        Ok(stores) => stores.oplog,
+    let oplog = match set.oplog_to_read(image.incarnation).await {
+        Ok(oplog) => oplog,
         Err(StoreError::Damaged { .. }) => return Ok(None),
         Err(e) => return Err(e.into()),
     };

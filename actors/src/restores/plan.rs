@@ -81,8 +81,8 @@ pub(super) async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, Re
             let mut found = Vec::new();
             if let Some(second) = Wanted::second(*ms) {
                 for range in &ranges {
-                    let stores = set.stores(range.incarnation).await?;
-                    let last = stores.oplog.find_wall(second).await?;
+                    let oplog = set.oplog_to_read(range.incarnation).await?;
+                    let last = oplog.find_wall(second).await?;
                     found.extend(last.map(|optime| (range.incarnation, optime)));
                 }
             }
@@ -124,9 +124,9 @@ pub(super) async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u6
     if plan.is_whole_image() {
         return Ok((0, 0));
     }
-    let stores = set.stores(plan.incarnation()).await?;
+    let oplog = set.oplog_to_read(plan.incarnation()).await?;
     let until = Optime::new(plan.until, i64::MAX);
-    Ok(stores.oplog.slices_between(plan.base.at, until))
+    Ok(oplog.slices_between(plan.base.at, until))
 }
 
 pub(super) fn base_name(plan: &Plan) -> String {

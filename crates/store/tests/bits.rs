@@ -99,7 +99,8 @@ async fn faults(objects: &MemoryObjects) -> Vec<String> {
                     faults.push(format!("{walked:?}"));
                 }
             }
-            assert_eq!(walk.position(), at(12), "the check continues behind the damage");
+            let end = if oplog.broken_end().is_some() { 10 } else { 12 };
+            assert_eq!(walk.position(), at(end), "the check continues behind the damage");
         }
     }
     faults

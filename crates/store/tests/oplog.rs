@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fixture::{INCARNATION, WAYS, at, chain, fail_at, flipped, replica_set, slice};
+use headwater_model::Optime;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
-use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError};
+use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError, Walked};
 
 async fn open(objects: &MemoryObjects) -> Result<Arc<OplogStore>, StoreError> {
     OplogStore::open(Arc::new(objects.clone()), "p/", &replica_set(), INCARNATION)
@@ -37,7 +38,7 @@ const ALL: MergeSettings = MergeSettings {
     keys_of: None,
 };
 
-async fn last_positions(store: &Arc<OplogStore>, after: u32) -> Vec<headwater_model::Optime> {
+async fn last_positions(store: &Arc<OplogStore>, after: u32) -> Vec<Optime> {
     let mut reader = store.read(at(after));
     let mut found = Vec::new();
     while let Some(slice) = reader.next().await.unwrap() {
@@ -268,7 +269,10 @@ async fn a_flipped_bit_in_any_object_is_found_and_what_comes_before_stays_readab
     for (key, bytes) in objects.contents() {
         for bit in (0..bytes.len() * 8).step_by(41) {
             let damaged = flipped(&objects, &key, bit);
-            let Ok(store) = open(&damaged).await else { continue };
+            let Ok(store) = open(&damaged).await else {
+                assert!(key.contains("/manifest/"), "{key} bit {bit}");
+                continue;
+            };
             let verified = store.verify().await;
             assert!(
                 !matches!(&verified, Ok(found) if found.broken.is_none()),
@@ -343,7 +347,7 @@ async fn what_is_left_of_an_oplog_is_removed_whole_or_not() {
         for key in &slices[left..slices.len() - 1] {
             objects.delete(key).await.unwrap();
         }
-        assert!(matches!(open(&objects).await, Err(StoreError::Damaged { .. })));
+        assert!(!faults(&objects).await.is_empty());
         let unread = OplogStore::open_without_scan(Arc::new(objects.clone()), "p/", &replica_set(), INCARNATION);
         let there = objects.contents().len() as u64;
         assert_eq!(unread.remove_all().await.unwrap(), there);
@@ -439,8 +443,43 @@ async fn a_slice_that_is_gone_is_damage_however_often_one_looks() {
     let (objects, _) = filled(6).await;
     let slices: Vec<String> = objects.contents().into_keys().filter(|key| is_slice(key)).collect();
     objects.delete(&slices[4]).await.unwrap();
-    let opened = open(&objects).await.map(drop);
-    assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{opened:?}");
+    assert_eq!(faults(&objects).await, [(at(6), at(10))]);
+}
+
+/// The stretches that a check of the structure finds broken.
+async fn faults(objects: &MemoryObjects) -> Vec<(Optime, Optime)> {
+    let (_, found) = open(objects).await.unwrap().check_structure().await.unwrap();
+    let stretch = |walked| match walked {
+        Walked::Broken { after, until, .. } => Some((after, until)),
+        Walked::Sound { .. } => None,
+    };
+    found.into_iter().filter_map(stretch).collect()
+}
+
+#[tokio::test]
+async fn the_slices_after_a_missing_first_one_stay_readable_and_are_continued() {
+    let (objects, _) = filled(6).await;
+    let first = objects.contents().into_keys().find(|key| is_slice(key)).unwrap();
+    objects.delete(&first).await.unwrap();
+    assert_eq!(faults(&objects).await, [(at(0), at(2))]);
+    let store = open(&objects).await.unwrap();
+    let lost = store.read(at(0)).next().await;
+    assert!(matches!(lost, Err(StoreError::Damaged { .. })), "{lost:?}");
+    store.append(chain(7).pop().unwrap()).await.unwrap();
+    assert_eq!(last_positions(&store, 2).await.len(), 6);
+}
+
+#[tokio::test]
+async fn the_slices_before_a_damaged_last_one_stay_readable_and_nothing_follows_it() {
+    let (objects, _) = filled(6).await;
+    let last = objects.contents().into_keys().rfind(|key| is_slice(key)).unwrap();
+    let objects = flipped(&objects, &last, 200);
+    assert_eq!(faults(&objects).await, [(at(10), at(11))]);
+    let store = open(&objects).await.unwrap();
+    assert_eq!(last_positions(&store, 0).await.len(), 5);
+    for frame in &chain(7)[5..] {
+        assert!(store.append(frame.clone()).await.is_err());
+    }
 }
 
 #[tokio::test]

@@ -124,6 +124,39 @@ async fn a_flipped_bit_costs_one_range_until_that_is_read_from_the_source_again(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_last_slice_costs_no_earlier_instant() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("damage");
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?;
+    protect(&mut headwater, &source, &[]).await?;
+    let (at, whole) = (change(&headwater, &source).await?, held(&source).await?);
+    change(&headwater, &source).await?;
+    headwater.daemon()?.kill()?;
+    let mut slices = objects(&headwater, "/oplog/")?;
+    slices.retain(|path| path.parent().is_some_and(|folder| folder.ends_with("0000000000000001")));
+    flip(slices.iter().max().context("no slices")?, |len| len / 2)?;
+
+    let store = format!("file:{}", headwater.node_folder().join("store").display());
+    let (read, found) = dumped(&env, &headwater, &["--at", &at, "--store", &store]).await?;
+    ensure!(
+        found == whole && read.stderr.contains("cannot be continued"),
+        "{read:?}"
+    );
+    headwater.start_daemon().await?;
+    is_restored(&env, &headwater, &["--at", &at], &whole).await?;
+    let is_named = |status: &serde_json::Value| (status["deployments"][0]["state"] == "damaged").then_some(());
+    headwater.until("the damage to be named", &["status"], is_named).await?;
+    headwater.json(&["deployment", "resync", "default", "--yes"]).await?;
+    let is_complete = |status: &serde_json::Value| {
+        set_of(status).and_then(|set| (set["incarnation"] == 2 && set["phase"] == "complete").then_some(()))
+    };
+    headwater.until("the initial sync", &["status"], is_complete).await?;
+    comes_back(&env, &headwater, &source).await?;
+    is_restored(&env, &headwater, &["--at", &at], &whole).await
+}
+
 /// The kinds of objects, by a part of their paths. Packs are chosen more often, since most bytes are there.
 const KINDS: [&str; 9] = [
     "/blocks/",

@@ -245,7 +245,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
             phase: Phase::Starting,
             head: None,
             snapshots: &["one", "two"],
-            losses: &["the oplog of shop/rs0 cannot be used: broken"],
+            losses: &["the oplog of shop/rs0 cannot be continued: broken"],
         },
         Case {
             what: "the oplog begins after every image",

@@ -242,7 +242,7 @@ impl Reading {
         plan: &Plan,
         keys: &Keys,
     ) -> Result<PointInTimeData, Refusal> {
-        let oplog = set.stores(plan.incarnation()).await?.oplog;
+        let oplog = set.oplog_to_read(plan.incarnation()).await?;
         let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
         self.meter.add(selection.bytes).await;
         let extent = Extent::Keys(keys.clone(), selection.skips);

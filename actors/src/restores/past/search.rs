@@ -140,7 +140,7 @@ impl Reading {
         if stretch.until == stretch.start.until {
             return Ok(None);
         }
-        let oplog = set.stores(stretch.start.incarnation()).await?.oplog;
+        let oplog = set.oplog_to_read(stretch.start.incarnation()).await?;
         let with = |names: &'static Namespaces| self.materialize(set, &stretch.start, names, self.scratch.clone());
         let (start, selection) = match &interest.follow {
             Follow::Nothing => (with(&Namespaces::Nothing).await?, Selection::default()),

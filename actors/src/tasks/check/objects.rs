@@ -121,8 +121,8 @@ impl Run {
         let kept = |incarnation: &Incarnation| !retention::is_expired(&state, &self.set.id, *incarnation);
         let incarnations: Vec<_> = (1..=record.incarnation.0).map(Incarnation).filter(kept).collect();
         for incarnation in incarnations {
-            let store = match self.set.stores(incarnation).await {
-                Ok(stores) => stores.oplog,
+            let store = match self.set.oplog_to_read(incarnation).await {
+                Ok(oplog) => oplog,
                 Err(StoreError::Damaged { key, detail }) => {
                     self.broken(incarnation, key, detail, None).await?;
                     continue;

@@ -179,7 +179,10 @@ impl OplogStore {
     /// Adds the existing slice after the tip: another process wrote it, or an earlier attempt whose answer was an
     /// error.
     async fn adopt(&self, tip: &ChainPosition) -> Result<(), StoreError> {
-        let found = self.open_slice(tip.after).await?;
+        let found = self.open_slice(tip.after).await.map_err(|error| match error {
+            StoreError::Damaged { detail, .. } => self.broken(tip.after, detail),
+            other => other,
+        })?;
         if found.header.previous_slice != tip.slice {
             return Err(self.broken(tip.after, "its successor follows another slice"));
         }

@@ -11,6 +11,8 @@ use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_protocol::agent::TailOrder;
 use serde::{Deserialize, Serialize};
 
+use super::Walked;
+
 /// A position between two slices, with the checksum of the slice that ends there (hexadecimal; empty at the beginning).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainPosition {
@@ -120,6 +122,8 @@ pub struct Index {
     pub slices: BTreeMap<Optime, u64>,
     /// The end of the last slice.
     pub tip: ChainPosition,
+    /// The slices that were found missing or damaged when the index was loaded.
+    pub broken: Vec<Walked>,
 }
 
 impl Index {

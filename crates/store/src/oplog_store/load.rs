@@ -1,15 +1,16 @@
 //! Finding out what an oplog contains: a listing, the manifest, the last slice, and its link to the one before.
+//! Only a damaged manifest keeps an oplog from opening; a damaged slice costs its own entries.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headwater_model::Optime;
+use headwater_model::{Optime, Ts};
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
 
 use super::index::{ChainPosition, Index, Manifest};
 use super::keys::{self, Kind};
-use super::{MANIFEST, OplogStore};
+use super::{MANIFEST, OplogStore, Walked};
 use crate::json_record;
 use crate::objects::{ObjectMeta, StoreError};
 
@@ -69,31 +70,35 @@ impl Opened {
 impl OplogStore {
     /// Reads what other processes have written since.
     pub async fn refresh(&self) -> Result<(), StoreError> {
-        let mut fault = None;
+        let mut before = None;
         for _ in 0..ATTEMPTS {
             let listing = self.listing_without_holes().await?;
             let Some(newest) = listing.newest() else { return Ok(()) };
-            match self.load(newest, listing.slices.clone()).await {
-                Ok(index) => {
-                    match &mut *self.index() {
-                        Some(known) => known.replace(index),
-                        known => *known = Some(index),
-                    }
-                    return Ok(());
-                }
-                // A listed object is gone, or the slices do not begin where the manifest says: the manifest was
-                // replaced meanwhile. If the next listing is the same, the damage is real.
+            let loaded = self.load(newest, listing.slices).await;
+            // A listed object is gone, or the slices do not begin where the manifest says: the manifest may have been
+            // replaced meanwhile. If the next look shows the same, the damage is real.
+            let fault = match &loaded {
+                Ok(index) if index.broken.is_empty() => None,
+                Ok(index) => Some((newest, Ok(index.broken.clone()))),
                 Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
-                    let shown = (newest, listing.slices);
-                    if matches!(&fault, Some((before, _)) if *before == shown) {
-                        return Err(error);
-                    }
-                    fault = Some((shown, error));
+                    Some((newest, Err(error.to_string())))
                 }
-                Err(other) => return Err(other),
+                Err(_) => None,
+            };
+            if fault.is_none() || fault == before {
+                let index = loaded?;
+                match &mut *self.index() {
+                    Some(known) => known.replace(index),
+                    known => *known = Some(index),
+                }
+                return Ok(());
             }
+            before = fault;
         }
-        Err(fault.map_or_else(|| self.not_begun(), |(_, error)| error))
+        Err(StoreError::unavailable(
+            &self.folder,
+            "the oplog's slices are being merged too often; try again",
+        ))
     }
 
     /// A listing during concurrent appends may show a later slice without an earlier one. A slice is written only once
@@ -131,41 +136,75 @@ impl OplogStore {
             return Err(StoreError::damaged(&key, "it belongs to another oplog"));
         }
         let floor = manifest.floor().clone();
-        let slices = slices.split_off(&floor.after);
-        let Some(first) = slices.keys().next() else {
-            return Ok(Index {
-                manifest,
-                slices,
-                tip: floor,
-            });
-        };
-        if *first != floor.after {
-            return Err(self.broken(
-                floor.after,
-                format!("the next slice is missing, the first one found begins after {first}"),
-            ));
-        }
-        let mut from_end = slices.iter().rev();
-        let last = from_end.next().map_or(floor.after, |(previous, _)| *previous);
-        let before = match from_end.next() {
-            Some((previous, size)) => {
-                self.stored_checksum(&keys::slice(&self.folder, *previous), *size)
-                    .await?
-            }
-            None => floor.slice,
-        };
-        let opened = self.open_slice(last).await.map_err(|error| match error {
-            StoreError::Damaged { detail, .. } => self.broken(last, detail),
-            other => other,
-        })?;
-        if opened.header.previous_slice != before {
-            return Err(self.broken(last, "its successor follows another slice"));
-        }
-        Ok(Index {
+        let mut index = Index {
             manifest,
-            slices,
-            tip: opened.anchor(),
+            slices: slices.split_off(&floor.after),
+            tip: floor.clone(),
+            broken: Vec::new(),
+        };
+        let lost = |after, until, detail: &str| Walked::Broken {
+            key: keys::slice(&self.folder, after),
+            after,
+            until,
+            detail: detail.to_owned(),
+        };
+        let first = index.oldest_slice().map_or(floor.after, |(first, _)| first);
+        // The chain ends with the last slice that can be read. Nothing says where those behind it end.
+        let opened = loop {
+            let Some(last) = index.slices.keys().next_back().copied() else {
+                return Ok(index);
+            };
+            match self.open_slice(last).await {
+                Ok(opened) => break opened,
+                Err(StoreError::Damaged { detail, .. }) => {
+                    index.slices.pop_last();
+                    let next = Optime::new(Ts(last.ts.0.saturating_add(1)), last.term);
+                    let detail = format!("{detail}; the oplog ends before it");
+                    index.broken.push(lost(last, next, &detail));
+                }
+                Err(other) => return Err(other),
+            }
+        };
+        index.tip = opened.anchor();
+        let (last, link) = (opened.header.previous, opened.header.previous_slice);
+        match index.slices.range(..last).next_back() {
+            Some((previous, size)) => {
+                let key = keys::slice(&self.folder, *previous);
+                if self.stored_checksum(&key, *size).await? != link {
+                    let detail = "it is damaged, or the slice after it is missing";
+                    index.broken.push(lost(*previous, last, detail));
+                }
+            }
+            None if last == floor.after && link != floor.slice => {
+                return Err(self.broken(last, "its successor follows another slice"));
+            }
+            None => {}
+        }
+        if first != floor.after {
+            // With its place in the index, a reader finds it missing, like any later one.
+            index.slices.insert(floor.after, 0);
+            index.broken.push(lost(floor.after, first, "it is missing"));
+        }
+        Ok(index)
+    }
+
+    /// What is wrong with the slices after the tip, if any is stored there and cannot be read. Its name is taken, so the
+    /// oplog cannot be continued.
+    pub fn broken_end(&self) -> Option<String> {
+        let index = self.index();
+        let index = index.as_ref()?;
+        index.broken.iter().find_map(|walked| match walked {
+            Walked::Broken { key, after, detail, .. } if *after >= index.tip.after => Some(format!("{key}: {detail}")),
+            _ => None,
         })
+    }
+
+    /// Fails if the oplog has a [broken end](Self::broken_end).
+    pub fn require_whole_end(&self) -> Result<(), StoreError> {
+        match self.range().zip(self.broken_end()) {
+            Some(((_, tip), detail)) => Err(self.broken(tip, detail)),
+            None => Ok(()),
+        }
     }
 
     /// The checksum at the end of a stored frame, unverified, in hexadecimal.

@@ -170,7 +170,10 @@ impl OplogStore {
                 reader = self.read(end);
             }
             match reader.next().await {
-                Ok(None) => return Ok(found),
+                Ok(None) => {
+                    found.broken = self.broken_end();
+                    return Ok(found);
+                }
                 Ok(Some(slice)) => {
                     found.slices += 1;
                     found.entries += u64::from(slice.header.count);

@@ -67,7 +67,7 @@ impl OplogStore {
     pub async fn check_structure(&self) -> Result<(u64, Vec<Walked>), StoreError> {
         self.refresh().await?;
         let (manifest, tip) = self.read_index(|index| (index.manifest.clone(), index.tip.after))?;
-        let mut faults = Vec::new();
+        let mut faults = self.read_index(|index| index.broken.clone())?;
         let mut at = manifest.start.after;
         for segment in &manifest.segments {
             let key = self.segment_key(segment);
