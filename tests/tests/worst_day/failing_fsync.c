@@ -1,4 +1,4 @@
-/* Lets one fsync of a directory of oplog slices fail: the first after the file that FAILING_FSYNC names was created. */
+/* Lets one fsync fail whose path contains FAILING_PATH: the first after the file that FAILING_FSYNC names was created. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdio.h>
@@ -10,8 +10,8 @@
 int fsync(int descriptor) {
     char link[64], path[4096] = {0};
     snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor);
-    int is_of_oplog = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/oplog/");
-    if (is_of_oplog && unlink(getenv("FAILING_FSYNC")) == 0) {
+    int matches = readlink(link, path, sizeof path - 1) > 0 && strstr(path, getenv("FAILING_PATH"));
+    if (matches && unlink(getenv("FAILING_FSYNC")) == 0) {
         errno = EIO;
         return -1;
     }

@@ -1,5 +1,7 @@
 //! The state names the store when that hangs, is emptied, or fails an fsync.
 
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -49,6 +51,16 @@ async fn a_store_that_is_emptied_is_damaged_and_so_are_its_snapshots() -> Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_failed_fsync_nothing_is_acknowledged_and_the_daemon_ends() -> Result<()> {
+    fsync_fails("/oplog/", true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_fsync_of_a_file_counts_like_one_of_a_directory() -> Result<()> {
+    fsync_fails("/store/.tmp/", false).await
+}
+
+/// Lets one fsync fail whose path has this part. `leaves_object` says whether an object has its name by then.
+async fn fsync_fails(part: &str, leaves_object: bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
     env.expect_error("fsync");
     let (library, trigger) = (env.path().join("failing_fsync.so"), env.path().join("fail"));
@@ -62,6 +74,7 @@ async fn after_a_failed_fsync_nothing_is_acknowledged_and_the_daemon_ends() -> R
     let source = shop::source(&env).await?;
     let headwater = env.headwater()?.with_env("LD_PRELOAD", text(&library)?);
     let mut headwater = headwater
+        .with_env("FAILING_PATH", part)
         .with_env("FAILING_FSYNC", text(&trigger)?)
         .with_env("HEADWATER_LOG", VERBOSE_LOG);
     protect(&mut headwater, &source, &[]).await?;
@@ -74,12 +87,24 @@ async fn after_a_failed_fsync_nothing_is_acknowledged_and_the_daemon_ends() -> R
     });
     ensure!(ended.await?.code() == Some(74), "{}", headwater.log_tail("daemon"));
     let log = std::fs::read_to_string(headwater.log("daemon"))?;
-    let (_, afterwards) = log.split_once("fsync of a folder failed").context("no fsync failed")?;
+    let (_, afterwards) = log
+        .split_once("an fsync in the store failed")
+        .context("no fsync failed")?;
     ensure!(!afterwards.contains("oplog slice stored"), "{afterwards}");
     ensure!(
         afterwards.contains("store_unreachable:default/rs0"),
         "no alert began: {afterwards}"
     );
+    let store = headwater.node_folder().join("store");
+    let in_doubt = std::fs::read_to_string(store.join(".in-doubt")).unwrap_or_default();
+    ensure!(in_doubt.contains(part) == leaves_object, "{in_doubt}");
+    // An open file keeps its inode, so that a new one has another number.
+    let before: Vec<_> = in_doubt.lines().map(|key| (key, File::open(store.join(key)))).collect();
     headwater.start_daemon().await?;
+    for (key, file) in before {
+        let is_same = file?.metadata()?.ino() == store.join(key).metadata()?.ino();
+        ensure!(!is_same, "{key} was not written again");
+    }
+    ensure!(!store.join(".in-doubt").exists());
     comes_back(&env, &headwater, &source).await.map(drop)
 }

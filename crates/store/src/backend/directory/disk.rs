@@ -4,9 +4,9 @@
 //! folder → `Ok`. So the name never shows part of an object, and an acknowledged write survives a power failure. Of
 //! several links to one name the file system lets one succeed.
 //!
-//! If an fsync of a folder fails, the kernel may have dropped the changes that it could not write; another fsync would
-//! return `Ok` and prove nothing. So after such a failure this store accepts no more writes until the process is
-//! restarted.
+//! If an fsync fails, the kernel may have dropped the changes that it could not write; another fsync would return `Ok` and
+//! prove nothing. So after such a failure this store accepts no more writes until the process is restarted. A new object
+//! whose name is in doubt can be read all the same, so it is listed in [`IN_DOUBT`] and written again at the next start.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -23,6 +23,10 @@ use super::leftovers::Scratch;
 use crate::backend::read_only::rejected;
 use crate::objects::{ObjectMeta, Put, StoreError, check_key};
 
+/// The file with the keys of objects whose fsync failed, one on each line. It needs no fsync of its own: once the kernel has
+/// lost it, the kernel shows only durable objects too.
+const IN_DOUBT: &str = ".in-doubt";
+
 /// Writes all bytes to a new file.
 type WriteAll = fn(&mut File, &[u8]) -> io::Result<()>;
 
@@ -32,7 +36,7 @@ pub struct Disk {
     /// `None` if opened to read.
     scratch: Option<Scratch>,
     written: AtomicU64,
-    /// The error of the first fsync of a folder that failed.
+    /// The error of the first fsync that failed.
     sync_failed: OnceLock<String>,
     /// Folders whose own directory entries are known to be durable.
     durable: Mutex<BTreeSet<PathBuf>>,
@@ -100,7 +104,31 @@ impl Disk {
             }
         }
         let scratch = Scratch::open(&root).map_err(failed)?;
-        Ok(Disk::new(root, Some(scratch)))
+        let disk = Disk::new(root, Some(scratch));
+        disk.settle_doubts()?;
+        Ok(disk)
+    }
+
+    /// Writes the objects again that [`IN_DOUBT`] lists.
+    fn settle_doubts(&self) -> Result<(), StoreError> {
+        let listed = match self.get(IN_DOUBT) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            listed => listed.map_err(|error| read_error(IN_DOUBT, &error))?,
+        };
+        for key in String::from_utf8_lossy(&listed).lines() {
+            // One that cannot be read is gone or damaged, and nobody takes it for stored.
+            if let Some(bytes) = check_key(key).ok().and_then(|()| self.get(key).ok()) {
+                self.put(key, &bytes)?;
+            }
+        }
+        self.delete(IN_DOUBT)
+    }
+
+    fn record_doubt(&self, key: &str) {
+        let list = File::options().create(true).append(true).open(self.root.join(IN_DOUBT));
+        if let Err(error) = list.and_then(|mut list| list.write_all(format!("{key}\n").as_bytes())) {
+            tracing::warn!(%error, key, "the object may not be durable, and the store cannot record that");
+        }
     }
 
     /// Opens the directory without a change. One that does not exist is an empty store.
@@ -140,7 +168,7 @@ impl Disk {
         };
         // An existing object must be durable too before its existence is reported: its writer may not have synced the
         // folder yet.
-        self.sync_opened(key, &folder)?;
+        self.sync_opened(key, &folder).inspect_err(|_| self.record_doubt(key))?;
         Ok(put)
     }
 
@@ -262,14 +290,19 @@ impl Disk {
             }
             written => written,
         }
-        .map_err(|error| write_error(key, &error))
+        .or_else(|error| self.require_no_failed_sync(key).and(Err(write_error(key, &error))))
     }
 
     fn write_scratch(&self, scratch: &Scratch, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
         let path = scratch.path(self.written.fetch_add(1, Ordering::Relaxed));
         let written = File::create_new(&path).and_then(|mut file| {
             write(&mut file, bytes)?;
-            file.sync_all()
+            // A file system that allocates late reports here that it is full, which passes.
+            file.sync_all().inspect_err(|error| {
+                if !matches!(write_error("", error), StoreError::Full(_)) {
+                    self.record_failed_sync(error);
+                }
+            })
         });
         if written.is_err() {
             let _ = fs::remove_file(&path);
@@ -312,11 +345,15 @@ impl Disk {
 
     fn sync_opened(&self, key: &str, folder: &File) -> Result<(), StoreError> {
         if let Err(error) = folder.sync_all() {
-            tracing::error!(%error, key, "fsync of a folder failed; no more writes until restart");
-            self.sync_failed.get_or_init(|| error.to_string());
+            self.record_failed_sync(&error);
         }
         // The kernel reports a failed writeback once, so another write may have got the error for this one.
         self.require_no_failed_sync(key)
+    }
+
+    fn record_failed_sync(&self, error: &io::Error) {
+        tracing::error!(%error, "an fsync in the store failed; no more writes until restart");
+        self.sync_failed.get_or_init(|| error.to_string());
     }
 
     fn require_no_failed_sync(&self, key: &str) -> Result<(), StoreError> {
