@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_cluster::State;
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
+use headwater_cluster::integrity::CheckKind;
+use headwater_cluster::{Command, State};
 use headwater_host::ExitReason;
 use headwater_model::DeploymentName;
 use headwater_store::catalog::{self, CatalogName};
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use super::catalog_format::{Part, StoredCatalog, parted};
 use crate::base::context::NodeContext;
 use crate::base::encryption;
+use crate::base::submit::submit;
 use crate::node::Node;
 
 /// How often the state is checked. Changes within this time go into one catalog.
@@ -190,7 +192,10 @@ async fn watch(node: Weak<Node>) {
             }
             Ok(Some(_)) => *node.store_emptied.lock() = None,
             Ok(None) if !own.is_empty() => match ownership::reclaim(node.ctx.objects.as_ref(), &own).await {
-                Ok(ClusterTraces::Of(owner)) if owner == own => *node.store_emptied.lock() = None,
+                Ok(ClusterTraces::Of(owner)) if owner == own => {
+                    *node.store_emptied.lock() = None;
+                    verify_structures(&node.ctx).await;
+                }
                 Ok(_) if node.store_emptied.lock().is_none() => {
                     tracing::error!(
                         "the store no longer records that it belongs to this cluster: check that it is mounted, and that no \
@@ -202,6 +207,22 @@ async fn watch(node: Weak<Node>) {
             },
             // A store that does not answer proves nothing, so the daemon goes on.
             _ => {}
+        }
+    }
+}
+
+/// Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
+async fn verify_structures(ctx: &NodeContext) {
+    for (set, _) in ctx.control.state().replica_sets.iter() {
+        let command = Command::AskCheck {
+            set: set.clone(),
+            token: ctx.host.entropy.number(),
+            kind: CheckKind::Structure,
+            snapshot: None,
+            asked_ms: ctx.host.clock.now_ms(),
+        };
+        if let Err(fault) = submit(&ctx.control, command).await {
+            tracing::warn!(%set, ?fault, "the structure is not verified; run `headwater verify data`");
         }
     }
 }

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use headwater_model::BackupState;
 use headwater_tests::daemon_logs::VERBOSE_LOG;
+use headwater_tests::damage::objects;
 use headwater_tests::shown::everywhere;
 use headwater_tests::verification::comes_back;
 use headwater_tests::{S3, TestEnvironment, until};
@@ -47,6 +48,20 @@ async fn a_store_that_is_emptied_is_damaged_and_so_are_its_snapshots() -> Result
     let reason = everywhere(&headwater, "default", BackupState::Damaged).await?;
     ensure!(reason.contains("the store has lost"), "{reason}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_deletes_the_oldest_objects_shows_without_a_scrub() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("damage");
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
+    protect(&mut headwater, &source, &[]).await?;
+    let is_written = || async { Ok(objects(&headwater, "/catalog/")?.pop()) };
+    until("a catalog", is_written).await?;
+    std::fs::remove_file(objects(&headwater, "/blocks/")?.first().context("no packs")?)?;
+    std::fs::remove_file(headwater.node_folder().join("store/cluster"))?;
+    everywhere(&headwater, "default", BackupState::Damaged).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
