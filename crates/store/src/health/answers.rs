@@ -10,6 +10,8 @@ use crate::backend::split::{StoreSelector, place};
 
 /// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
 const RETRIED_WITHIN: Duration = Duration::from_secs(20);
+/// The time that a listing has on top. It is one request here, and a million objects are a thousand pages.
+const LISTING_TAKES: Duration = Duration::from_secs(300);
 
 /// The kind of a request. Each needs a right of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +34,8 @@ struct Lane {
 #[derive(Debug)]
 struct Open {
     lane: Lane,
-    /// When its bytes have been sent over the slowest line.
-    due: Instant,
+    begun: Instant,
+    bytes: u64,
 }
 
 /// Requests of one lane that failed one after the other.
@@ -77,16 +79,19 @@ impl Answers {
         {
             self.failures.remove(&lane);
         }
-        let due = Instant::now() + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND);
+        let begun = Instant::now();
         self.begun += 1;
-        self.open.insert(self.begun, Open { lane, due });
+        self.open.insert(self.begun, Open { lane, begun, bytes });
         self.begun
     }
 
     /// Records the end of a request.
     pub fn end(&mut self, number: u64, end: End) {
-        let Some(open) = self.open.remove(&number) else { return };
         let now = Instant::now();
+        let since = self.open.get(&number).map(|open| self.unanswered_since(open).min(now));
+        let Some((open, since)) = self.open.remove(&number).zip(since) else {
+            return;
+        };
         let error = match end {
             End::Answered => {
                 self.answered.insert(open.lane, now);
@@ -96,7 +101,6 @@ impl Answers {
             End::Failed(error) => Some(error),
             End::Abandoned => None,
         };
-        let since = self.unanswered_since(&open).min(now);
         let failures = self.failures.entry(open.lane).or_insert(Failures {
             since,
             last: now,
@@ -108,10 +112,10 @@ impl Answers {
 
     /// For how long a store has given no answer, if that is [`STORE_SILENT_S`] or more, and its last error if it gave one.
     pub fn silence(&self) -> Option<(Duration, Option<String>)> {
-        // One write that hangs holds up the oplog. A listing may take long while all is well.
+        // One write that hangs holds up the oplog. A read may take long while others are answered.
         let since = |open: &Open| {
             if open.lane.kind == Kind::Write {
-                open.due
+                self.due(open)
             } else {
                 self.unanswered_since(open)
             }
@@ -127,7 +131,18 @@ impl Answers {
     }
 
     fn unanswered_since(&self, open: &Open) -> Instant {
-        self.answered.get(&open.lane).map_or(open.due, |at| open.due.max(*at))
+        let due = self.due(open);
+        self.answered.get(&open.lane).map_or(due, |at| due.max(*at))
+    }
+
+    /// When the bytes of a request have passed the slowest line, which it shares with the others of its lane.
+    fn due(&self, open: &Open) -> Instant {
+        if open.lane.kind == Kind::List {
+            return open.begun + LISTING_TAKES;
+        }
+        let sharing = self.open.values().filter(|other| other.lane == open.lane);
+        let bytes: u64 = sharing.map(|other| other.bytes.min(open.bytes)).sum();
+        open.begun + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND)
     }
 
     fn go_on(&self, lane: Lane, failures: &Failures) -> bool {
@@ -172,6 +187,18 @@ mod tests {
             request(&mut answers, Kind::List, End::Answered);
         }
         assert_eq!(after(10, &answers).await, Some((32, None)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn packs_share_the_line_and_leave_a_slice_its_limit() {
+        let mut answers = Answers::default();
+        for _ in 0..3 {
+            answers.begin(SLICE, Kind::Write, 16 << 20);
+        }
+        answers.begin(SLICE, Kind::List, 0);
+        assert_eq!(after(290, &answers).await, None);
+        answers.begin(SLICE, Kind::Write, 100);
+        assert_eq!(after(30, &answers).await, Some((30, None)));
     }
 
     #[tokio::test(start_paused = true)]
