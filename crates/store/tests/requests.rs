@@ -9,8 +9,9 @@ use bytes::Bytes;
 use fixture::{INCARNATION, at, chain, replica_set};
 use headwater_host::Host;
 use headwater_model::{BlockId, Epoch};
-use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::backend::memory::{Fault, MemoryObjects, Method};
 use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::MergeSettings;
 use headwater_store::repository::Repository;
 
@@ -61,6 +62,25 @@ async fn lookups(packs: u32) -> [u64; 3] {
 #[tokio::test]
 async fn a_lookup_makes_the_same_requests_in_a_store_ten_times_as_large() {
     assert_eq!((lookups(20).await, lookups(200).await), ([1, 3, 2], [1, 3, 2]));
+}
+
+#[tokio::test]
+async fn a_reader_lists_again_if_a_groom_deletes_a_pack_before_its_index_is_read() {
+    let objects = MemoryObjects::new();
+    pack(&owner(&objects).await, 0).await;
+    let (methods, seen) = std::sync::mpsc::channel();
+    objects.set_hook(move |call| {
+        methods.send(call.method).unwrap();
+        match call.method {
+            Method::GetRange => Fault::Before(StoreError::NotFound(call.key.to_owned())),
+            _ => Fault::Succeed,
+        }
+    });
+    reader(&objects).blocks().load_new_packs().await.unwrap();
+    assert_eq!(
+        seen.try_iter().collect::<Vec<_>>(),
+        [Method::List, Method::GetRange, Method::List]
+    );
 }
 
 /// The requests for reading so many merged slices.

@@ -12,6 +12,8 @@ use crate::objects::{ObjectMeta, StoreError};
 /// Enough for the index of a pack of 700 blocks, which is more than a usual pack has.
 const END_GUESS: u64 = 32 << 10;
 const READS_AT_ONCE: usize = 16;
+/// Each listing has fewer new packs than the one before, and so less time in which one can be deleted.
+const LISTINGS: usize = 4;
 
 /// The key of a pack.
 pub fn key(folder: &str, epoch: Epoch, sequence: u64) -> String {
@@ -27,9 +29,20 @@ fn parse(folder: &str, key: &str) -> Option<(Epoch, u64)> {
     ))
 }
 
-/// Lists all packs and adds those not known yet.
+/// Lists all packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
+/// the next listing has.
 pub async fn load(inner: &Arc<Inner>) -> Result<(), StoreError> {
-    let mut fresh = Vec::new();
+    for _ in 0..LISTINGS {
+        if load_listed(inner).await? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether every listed pack was still there.
+async fn load_listed(inner: &Arc<Inner>) -> Result<bool, StoreError> {
+    let (mut fresh, mut all_there) = (Vec::new(), true);
     for pack in inner.objects.list(&inner.folder).await? {
         let Some((epoch, sequence)) = parse(&inner.folder, &pack.key) else {
             continue;
@@ -54,13 +67,14 @@ pub async fn load(inner: &Arc<Inner>) -> Result<(), StoreError> {
         .map(|pack| read_index(inner, pack))
         .buffered(READS_AT_ONCE);
     while let Some((key, entries)) = ends.try_next().await? {
+        all_there &= entries.as_ref().is_none_or(|entries| !entries.is_empty());
         let mut state = inner.state();
         match entries {
             Some(entries) => state.load(key, &entries),
             None => _ = state.damaged.insert(key),
         }
     }
-    Ok(())
+    Ok(all_there)
 }
 
 /// The index of a pack; `None` if it is damaged. One damaged pack must not prevent the others from being read.
