@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fixture::{INCARNATION, WAYS, at, chain, fail_at, flipped, replica_set, slice};
 use headwater_model::Optime;
-use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::backend::memory::{Fault, MemoryObjects, Method};
 use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
 use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError, Walked};
 
@@ -444,6 +444,18 @@ async fn a_slice_that_is_gone_is_damage_however_often_one_looks() {
     let slices: Vec<String> = objects.contents().into_keys().filter(|key| is_slice(key)).collect();
     objects.delete(&slices[4]).await.unwrap();
     assert_eq!(faults(&objects).await, [(at(6), at(10))]);
+}
+
+#[tokio::test]
+async fn merging_and_trimming_go_on_without_the_right_to_delete() {
+    let (objects, store) = filled(6).await;
+    objects.set_hook(|call| match call.method {
+        Method::Delete => Fault::Before(StoreError::refused(call.key, "denied")),
+        _ => Fault::Succeed,
+    });
+    assert_eq!(store.trim(at(2)).await.unwrap(), at(2));
+    assert_eq!(store.merge_small(ALL).await.unwrap().slices, 4);
+    assert_eq!(last_positions(&open(&objects).await.unwrap(), 2).await.len(), 5);
 }
 
 /// The stretches that a check of the structure finds broken.

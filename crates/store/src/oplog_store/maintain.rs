@@ -10,9 +10,10 @@ use headwater_model::{Optime, limits};
 
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
 use super::key_index::{self, KeyHash, KeysOf};
+use super::load::Listing;
 use super::{MANIFEST, OplogStore, keys, segment};
 use crate::json_record;
-use crate::objects::{Put, StoreError};
+use crate::objects::{Put, StoreError, tidied};
 
 /// When slices are merged.
 #[derive(Clone, Copy, Debug)]
@@ -237,14 +238,22 @@ impl OplogStore {
         let listing = self.listing().await?;
         self.refresh().await?;
         let manifest = self.read_index(|index| index.manifest.clone())?;
-        let floor = manifest.floor().after;
-        self.unmerged_keys.lock().forget_before(floor);
+        self.unmerged_keys.lock().forget_before(manifest.floor().after);
         // Another process may have written the manifest, and failed to sync it.
         if listing.manifests.iter().any(|number| *number < manifest.number) {
             self.objects
                 .make_durable(&keys::manifest(&self.folder, manifest.number))
                 .await?;
         }
+        tidied(
+            "oplog that is merged or trimmed",
+            self.delete_unused(listing, &manifest).await,
+        );
+        Ok(())
+    }
+
+    async fn delete_unused(&self, listing: Listing, manifest: &Manifest) -> Result<(), StoreError> {
+        let floor = manifest.floor().after;
         for previous in listing.slices.into_keys().filter(|previous| *previous < floor) {
             self.objects.delete(&keys::slice(&self.folder, previous)).await?;
         }
