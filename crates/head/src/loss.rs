@@ -41,6 +41,11 @@ impl LostRange {
         }
     }
 
+    /// Whether a document with this key would lie in the range.
+    pub fn contains(&self, key: &DocumentKey) -> bool {
+        self.after.as_ref() < Some(key) && *key <= self.until
+    }
+
     /// Sorts ranges, and joins those that touch.
     pub fn joined(mut all: Vec<LostRange>) -> Vec<LostRange> {
         all.sort();

@@ -18,6 +18,7 @@ mod source;
 mod verification;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,8 +36,8 @@ use run::Run;
 
 /// How often the fence is looked for: one request, and the damage that its loss shows is reported within a minute.
 const FENCE_EVERY: Duration = Duration::from_secs(30);
-/// The pause between two attempts to read lost ranges from the source, which burden it.
-const HEALING_EVERY: Duration = Duration::from_secs(600);
+/// The pause between two attempts to read lost ranges from the source. It doubles, since each attempt burdens the source.
+const HEALING_PAUSE: Range<Duration> = Duration::from_secs(600)..Duration::from_secs(86_400);
 
 /// The work of the Check child.
 pub struct CheckWork {
@@ -45,8 +46,8 @@ pub struct CheckWork {
     compared: Instant,
     /// When the fence was last looked for.
     fence_seen: Instant,
-    /// When this child last requested a comparison because the head has lost blocks.
-    healing_asked: Option<Instant>,
+    /// When this child last requested a comparison because the head has lost blocks, and the pause after that.
+    healing_asked: Option<(Instant, Duration)>,
 }
 
 impl CheckWork {
@@ -115,9 +116,12 @@ impl CheckWork {
     async fn request_healing(&mut self, state: &State) -> Result<(), Fault> {
         let may_ask = self.set.ctx.tuning.comparison_interval_s > 0
             && self.set.live_status.last_report().is_streamed()
-            && self.healing_asked.is_none_or(|asked| asked.elapsed() >= HEALING_EVERY);
-        if may_ask && source::healing::is_due(state, &self.set.id) {
-            self.healing_asked = Some(Instant::now());
+            && self.healing_asked.is_none_or(|(asked, pause)| asked.elapsed() >= pause);
+        if !source::healing::is_due(state, &self.set.id) {
+            self.healing_asked = None;
+        } else if may_ask {
+            let pause = self.healing_asked.map_or(HEALING_PAUSE.start, |(_, pause)| 2 * pause);
+            self.healing_asked = Some((Instant::now(), pause.min(HEALING_PAUSE.end)));
             self.ask_comparison(false).await?;
         }
         Ok(())

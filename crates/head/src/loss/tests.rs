@@ -71,10 +71,6 @@ async fn blocks_of(head: &Head) -> Vec<BlockId> {
     all
 }
 
-fn is_in(range: &LostRange, key: &DocumentKey) -> bool {
-    range.after.as_ref() < Some(key) && *key <= range.until
-}
-
 #[test]
 fn each_lost_block_costs_exactly_the_range_that_is_named() {
     block_on(async {
@@ -90,7 +86,7 @@ fn each_lost_block_costs_exactly_the_range_that_is_named() {
             let (found, lost) = read(head.scan(uuid(1), None).unwrap()).await;
             let [range] = &lost[..] else { panic!("{lost:?}") };
             let mut rest = whole.clone();
-            rest.retain(|key, _| !is_in(range, key));
+            rest.retain(|key, _| !range.contains(key));
             assert!(found == rest && found.len() < whole.len(), "{range}");
             let surveyed = Survey::new(memory.clone(), |_| Known::Doubtful).image(&image).await;
             assert_eq!(surveyed.unwrap(), ImageLoss::Ranges(lost.clone()));

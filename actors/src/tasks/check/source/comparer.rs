@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_cluster::HoldCause;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
-use headwater_head::{Head, Repair};
+use headwater_head::{Head, LostRange, Repair};
 use headwater_model::{Namespace, Ts, limits};
 use headwater_protocol::comparison::ComparedMember::{Primary, Secondary};
 use headwater_protocol::comparison::Layout;
@@ -50,6 +50,8 @@ pub(super) struct Comparer {
     pub sides: Sides,
     pub progress: CheckProgress,
     pub position: Comparison,
+    /// In [`Mode::Heal`], the lost ranges of the collection that is compared.
+    pub lost: Vec<LostRange>,
     mode: Mode,
     pending: Option<Pending>,
     /// The collections with differences that stay.
@@ -67,6 +69,7 @@ impl Comparer {
             sides,
             position: progress.comparison.take().unwrap_or_default(),
             progress,
+            lost: Vec::new(),
             mode,
             pending: None,
             unrepaired: BTreeSet::new(),
@@ -128,7 +131,9 @@ impl Comparer {
             ));
             return Ok(());
         }
-        match documents::suspects(&self.sides, ranges, range).await? {
+        // A secondary that lacks a document would agree with a head that has lost it.
+        let member = if self.mode == Mode::Heal { Primary } else { Secondary };
+        match documents::suspects(&self.sides, member, ranges, range).await? {
             Some(mut suspects) => {
                 while !suspects.is_empty() {
                     self.settle(&ranges.of, documents::next_batch(&mut suspects)).await?;
@@ -147,6 +152,9 @@ impl Comparer {
 
     /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.
     pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+        if self.mode == Mode::Heal {
+            return self.settle_lost(of, suspects).await;
+        }
         for _ in 0..LOOKS {
             let first = documents::look(&self.sides, of, Secondary, suspects).await?;
             let different = first.different.into_iter().map(|one| (one.key, one.suspect));
@@ -157,6 +165,20 @@ impl Comparer {
             self.correct(of, second.different).await?;
             suspects = first.undecided;
             suspects.append(&mut second.undecided);
+        }
+        if !suspects.is_empty() {
+            self.sides.left_open();
+        }
+        Ok(())
+    }
+
+    /// Copies the suspects that are lost. Any other difference is left to a comparison that reports it and places a hold.
+    async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+        suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
+        for _ in 0..LOOKS {
+            let seen = documents::look(&self.sides, of, Primary, suspects).await?;
+            self.correct(of, seen.different).await?;
+            suspects = seen.undecided;
         }
         if !suspects.is_empty() {
             self.sides.left_open();

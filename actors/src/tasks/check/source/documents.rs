@@ -21,8 +21,13 @@ use crate::base::worker::Fault;
 pub(super) type Suspects = BTreeMap<DocumentKey, Summary>;
 
 /// The suspects of a range; `None` if the source has too many documents there to list them.
-pub(super) async fn suspects(sides: &Sides, ranges: &Ranges, range: &Range) -> Result<Option<Suspects>, Fault> {
-    let read = |wanted: Wanted| sides.source(ComparedMember::Secondary, ranges.at, ranges.of.read(wanted));
+pub(super) async fn suspects(
+    sides: &Sides,
+    member: ComparedMember,
+    ranges: &Ranges,
+    range: &Range,
+) -> Result<Option<Suspects>, Fault> {
+    let read = |wanted: Wanted| sides.source(member, ranges.at, ranges.of.read(wanted));
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
         Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => {

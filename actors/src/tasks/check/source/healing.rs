@@ -1,7 +1,7 @@
 //! Reads the ranges that the head has lost from the source again.
 //!
-//! The comparison takes the lost subtrees for empty, so it copies their documents. When every document of a range is
-//! settled, the subtree is removed, at the same position at which the copies take effect. Until then it stays, and no image
+//! The comparison takes the lost subtrees for empty, so it copies their documents. When every lost document of a collection is
+//! settled, its subtrees are removed, at the same position at which the copies take effect. Until then they stay, and no image
 //! lacks a document without showing it.
 //!
 //! Documents that have not changed give the same blocks again, which makes every snapshot whole. Otherwise earlier snapshots
@@ -29,12 +29,11 @@ use crate::replica_set::lost_blocks;
 use crate::tasks::check::run::Run;
 use crate::tasks::snapshot;
 
-/// Holes that are replaced together: the keys after the first, up to the second. `None` is no bound.
+/// Holes that are compared together: the keys after the first, up to the second. `None` is no bound.
 #[derive(Debug, PartialEq, Eq)]
 struct Span {
     after: Option<DocumentKey>,
     until: Option<DocumentKey>,
-    blocks: BTreeSet<BlockId>,
     records: u64,
 }
 
@@ -44,7 +43,6 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
     let span = |hole: &Hole| Span {
         after: hole.after.clone().map(DocumentKey),
         until: Some(DocumentKey(hole.until.clone())),
-        blocks: BTreeSet::from([hole.block]),
         records: hole.records,
     };
     let mut all: Vec<Span> = holes.iter().map(span).collect();
@@ -61,7 +59,6 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
         let joins = kept.until.is_none() || next.after < kept.until || (next.after == kept.until && has_room);
         if joins {
             kept.until = kept.until.take().max(next.until.take());
-            kept.blocks.append(&mut next.blocks);
             kept.records += next.records;
         }
         joins
@@ -106,31 +103,37 @@ impl Run {
         let mut healed = 0;
         for (of, layers) in comparer.sides.head(stacks).await? {
             let holes = survey.layers(&layers).await?;
+            if holes.is_empty() {
+                continue;
+            }
+            let (namespace, name) = (&of.namespace, self.set.id.deployment());
+            if of.awaits_trim {
+                // The head evicts by the order of the documents, which copies do not have.
+                comparer.remark(format!(
+                    "{namespace}: the order of its lost documents cannot be read again; run `headwater deployment resync {name}`"
+                ));
+                continue;
+            }
             let lost: BTreeSet<BlockId> = holes.iter().map(|hole| hole.block).collect();
             self.set.repository.blocks().add_lost(lost.iter().copied());
-            comparer.sides.repair.omit(of.uuid, lost);
-            let mut replaced = BTreeSet::new();
+            comparer.sides.repair.omit(of.uuid, lost.clone());
+            let ranges = holes.iter().map(|hole| LostRange::of(of.uuid, namespace, hole));
+            comparer.lost = LostRange::joined(ranges.collect());
+            let mut is_settled = true;
             for span in spans(&holes, |key| of.bound(key).is_some()) {
-                if compare_span(&mut comparer, &of, &span).await? {
-                    comparer.sides.repair.replace(of.uuid, span.blocks.iter().copied());
-                    replaced.extend(span.blocks);
-                }
+                is_settled &= compare_span(&mut comparer, &of, &span).await?;
             }
-            let replaced = holes.iter().filter(|hole| replaced.contains(&hole.block));
-            let ranges = LostRange::joined(
-                replaced
-                    .map(|hole| LostRange::of(of.uuid, &of.namespace, hole))
-                    .collect(),
-            );
-            if !ranges.is_empty() {
-                healed += ranges.len() as u64;
+            // Removing one hole reads its neighbours, so all go at once.
+            if is_settled {
+                comparer.sides.repair.replace(of.uuid, lost);
+                healed += comparer.lost.len() as u64;
                 comparer.remark(format!(
-                    "{}: what the backup had lost was read from the source again",
-                    of.namespace
+                    "{namespace}: what the backup had lost was read from the source again"
                 ));
             }
         }
-        if healed > 0 {
+        // Copies take effect even if a hole stays, so that the next attempt has less to copy.
+        if healed > 0 || comparer.durable_progress().is_none() {
             comparer.repair().await?;
         }
         self.standing.repaired += healed;
@@ -223,13 +226,13 @@ mod tests {
         let found = |is_bound: fn(&DocumentKey) -> bool| -> Vec<_> {
             let first = |key: Option<DocumentKey>| key.map(|key| key.0[0]);
             let all = spans(&holes, is_bound).into_iter();
-            all.map(|span| (first(span.after), first(span.until), span.blocks.len()))
+            all.map(|span| (first(span.after), first(span.until), span.records))
                 .collect()
         };
         assert_eq!(
             found(|_| true),
-            [(None, Some(3), 2), (Some(3), Some(6), 2), (Some(8), Some(9), 1)]
+            [(None, Some(3), 50_001), (Some(3), Some(6), 2), (Some(8), Some(9), 1)]
         );
-        assert_eq!(found(|key| key.0[0] != 9), [(None, None, 5)]);
+        assert_eq!(found(|key| key.0[0] != 9), [(None, None, 50_004)]);
     }
 }
