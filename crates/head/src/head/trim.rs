@@ -30,6 +30,14 @@ use crate::stack;
 /// Documents by their place in natural order, oldest first. Within a capped collection places are unique.
 type Places = BTreeSet<(u64, DocumentKey)>;
 
+/// A collection with a lost block is not trimmed, so that the loss costs no other collection and stops no image.
+fn unless_lost<T: Default>(read: Result<T, HeadError>) -> Result<T, HeadError> {
+    match read {
+        Err(error) if error.is_loss() => Ok(T::default()),
+        read => read,
+    }
+}
+
 impl Head {
     /// Removes the oldest documents of full capped collections, if the source does so without logging it.
     ///
@@ -54,7 +62,7 @@ impl Head {
             if !exceeds(self.known(uuid)?, slack_percent)? {
                 continue;
             }
-            let fallen = fallen(&self.blocks, self.known(uuid)?, &Places::new()).await?;
+            let fallen = unless_lost(fallen(&self.blocks, self.known(uuid)?, &Places::new()).await)?;
             self.delete(uuid, fallen.into_iter().map(|(_, key)| key))?;
         }
         Ok(())
@@ -95,11 +103,11 @@ impl Head {
             let collection = self.known(uuid)?;
             let mut gone = Places::new();
             for held in &collection.held {
-                let more = fallen(&self.blocks, held, &gone).await?;
+                let more = unless_lost(fallen(&self.blocks, held, &gone).await)?;
                 gone.extend(more);
             }
             // A document with the same key that was inserted later has another place, and stays.
-            let there = places(&self.blocks, collection).await?;
+            let there = unless_lost(places(&self.blocks, collection).await)?;
             let keys = there.into_iter().map(|(place, _, key)| (place, key));
             let keys: Vec<_> = keys.filter(|found| gone.contains(found)).collect();
             self.delete(uuid, keys.into_iter().map(|(_, key)| key))?;

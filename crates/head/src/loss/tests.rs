@@ -157,3 +157,24 @@ fn ranges_that_touch_are_joined_and_shown_by_their_ids() {
         ]
     );
 }
+
+#[test]
+fn a_capped_collection_with_a_lost_block_stops_no_trim() {
+    block_on(async {
+        let memory = Arc::new(MemoryBlocks::new());
+        let begin = Begin {
+            tail_after: at(1),
+            begin_applying: at(1),
+        };
+        let mut head = Head::new(memory.clone(), "4.4.29", begin).unwrap();
+        let create = doc! { "create": "c", "capped": true, "size": 4096, "max": 3 };
+        apply(&mut head, "c", create, doc! {});
+        (0..3).for_each(|id| apply(&mut head, "i", doc! { "_id": id }, doc! {}));
+        let image = head.image(&"shop/rs0".parse().unwrap(), Incarnation(1)).await.unwrap();
+        let mut head = Head::open(memory.clone(), image).await.unwrap();
+        memory.lose(blocks_of(&head).await[0]);
+        apply(&mut head, "i", doc! { "_id": 3 }, doc! {});
+        head.trim_capped(0).await.unwrap();
+        assert_eq!(read(head.scan(uuid(1), None).unwrap()).await.1.len(), 1);
+    });
+}
