@@ -45,6 +45,8 @@ pub struct FromStore {
 pub struct Wanted {
     options: FromStore,
     deployment: Option<DeploymentName>,
+    /// Whether missing blocks are looked for first, so that the plan prefers an image that has them all.
+    pub checks_blocks: bool,
 }
 
 impl FromStore {
@@ -53,6 +55,7 @@ impl FromStore {
         (self.store.is_some() || self.config.is_some()).then(|| Wanted {
             options: self.clone(),
             deployment: deployment.cloned(),
+            checks_blocks: false,
         })
     }
 }
@@ -116,7 +119,10 @@ impl Wanted {
             ),
         ];
         let settings = daemon::settings(flags, config.as_deref())?;
-        let recovery = Recovery::open(&settings, Access::Read, self.deployment.as_ref()).await?;
+        let mut recovery = Recovery::open(&settings, Access::Read, self.deployment.as_ref()).await?;
+        if self.checks_blocks {
+            recovery.check().await?;
+        }
         let plan = recovery.plan().map_err(|_| {
             let failure = Failure::new(Exit::NotFound, format!("{} holds no backup", settings.store));
             failure.help("give the same --store, or the same settings file, as the daemons have")

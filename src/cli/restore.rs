@@ -168,7 +168,9 @@ fn rename(text: &str) -> Result<Rename, String> {
 impl Restore {
     /// The store that the command reads by itself, if it names one.
     pub fn store(&self) -> Option<Wanted> {
-        self.from.wanted(self.source.as_ref().map(|named| &named.deployment))
+        let mut wanted = self.from.wanted(self.source.as_ref().map(|named| &named.deployment))?;
+        wanted.checks_blocks = self.skip_damaged;
+        Some(wanted)
     }
 
     /// Runs the command.

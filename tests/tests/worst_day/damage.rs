@@ -157,6 +157,31 @@ async fn a_damaged_last_slice_costs_no_earlier_instant() -> Result<()> {
     is_restored(&env, &headwater, &["--at", &at], &whole).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_daemon_nothing_is_skipped_that_an_earlier_snapshot_and_the_oplog_have() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = shop::source(&env).await?;
+    let mut headwater = env.headwater()?;
+    protect(&mut headwater, &source, &[]).await?;
+    let first = objects(&headwater, "/blocks/")?;
+    change(&headwater, &source).await?;
+    headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+    change(&headwater, &source).await?;
+    let store = format!("file:{}", headwater.node_folder().join("store").display());
+    let has_two = |listed: &serde_json::Value| listed.get(1).map(drop);
+    let list = ["snapshot", "list", "--store", &store];
+    headwater.until("a catalog with both snapshots", &list, has_two).await?;
+    headwater.daemon()?.kill()?;
+    for pack in objects(&headwater, "/blocks/")?
+        .iter()
+        .filter(|pack| !first.contains(pack))
+    {
+        std::fs::remove_file(pack)?;
+    }
+    let options = ["--at", "latest", "--skip-damaged", "--store", &store];
+    is_restored(&env, &headwater, &options, &held(&source).await?).await
+}
+
 /// The kinds of objects, by a part of their paths. Packs are chosen more often, since most bytes are there.
 const KINDS: [&str; 9] = [
     "/blocks/",
