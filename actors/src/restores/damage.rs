@@ -10,6 +10,8 @@ use headwater_restore::naming::{Chosen, Item};
 use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
 
+use super::request::selection;
+
 /// How many ranges a refusal names.
 const RANGES_NAMED: usize = 8;
 
@@ -20,9 +22,10 @@ pub(super) fn as_requested(
     request: &RestoreRequest,
     skipped: &Skipped,
 ) -> Arc<dyn Source> {
-    match request.skip_damaged {
-        true => skipped.skipping(shard, source),
-        false => source,
+    // An invalid selection is rejected before anything is read.
+    match selection(request) {
+        Ok(selection) if request.skip_damaged => skipped.skipping(shard, source, &selection),
+        _ => source,
     }
 }
 

@@ -1,6 +1,6 @@
 //! A source that goes on behind lost ranges, and lists them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use headwater_head::LostRange;
 use headwater_model::CollectionUuid;
 use parking_lot::Mutex;
 
+use crate::naming::Selection;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 
 /// The ranges that a restore leaves out, by shard; a replica set has the empty name. Clones share them.
@@ -16,9 +17,15 @@ use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 pub struct Skipped(Arc<Mutex<BTreeMap<String, Vec<LostRange>>>>);
 
 impl Skipped {
-    /// The source of one replica set, without the ranges that it has lost.
-    pub fn skipping(&self, shard: &str, source: Arc<dyn Source>) -> Arc<dyn Source> {
+    /// The source of one replica set, without the ranges that it has lost. The views of every database are read, so a loss
+    /// among those that the selection cannot include is passed on and not listed.
+    pub fn skipping(&self, shard: &str, source: Arc<dyn Source>, selection: &Selection) -> Arc<dyn Source> {
+        let all = source.collections();
+        let names: Vec<_> = all.iter().map(|one| one.namespace.clone()).collect();
+        let views = all.iter().filter(|one| one.namespace.coll == "system.views");
+        let unneeded = views.filter(|one| !selection.may_include_views_of(&one.namespace.db, &names));
         Arc::new(Skipping {
+            unneeded: unneeded.map(|one| one.uuid).collect(),
             source,
             shard: shard.to_owned(),
             skipped: self.clone(),
@@ -51,6 +58,7 @@ struct Skipping {
     source: Arc<dyn Source>,
     shard: String,
     skipped: Skipped,
+    unneeded: BTreeSet<CollectionUuid>,
 }
 
 #[async_trait]
@@ -60,10 +68,11 @@ impl Source for Skipping {
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
-        Ok(Box::new(SkippingRows {
-            rows: self.source.rows(uuid, after).await?,
-            of: self,
-        }))
+        let rows = self.source.rows(uuid, after).await?;
+        Ok(match self.unneeded.contains(&uuid) {
+            true => rows,
+            false => Box::new(SkippingRows { rows, of: self }),
+        })
     }
 }
 
