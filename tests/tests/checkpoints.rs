@@ -19,6 +19,15 @@ async fn protected(env: &TestEnvironment, cluster: &Cluster, more: &[&str]) -> R
     let add = ["deployment", "add", "shop", "--uri", &uri];
     headwater.json(&[&add, more].concat()).await?;
     until_complete(&headwater, 3).await?;
+    // The first scheduled checkpoint is due at once. If it began later, it would wait for what a test leaves open.
+    let is_sealed = |list: &serde_json::Value| {
+        let mut all = list.as_array()?.iter();
+        all.any(|one| one["reason"] == "schedule" && one["complete"] == true)
+            .then_some(())
+    };
+    headwater
+        .until("the first checkpoint", &["snapshot", "list", "shop"], is_sealed)
+        .await?;
     Ok(headwater)
 }
 
