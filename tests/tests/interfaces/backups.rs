@@ -101,10 +101,15 @@ pub async fn snapshots(live: &Live) -> Result<String> {
         older["deleted"].as_array().is_some_and(|deleted| !deleted.is_empty()),
         "{older}"
     );
-    let left = ids(&live.shows("snapshot list", &["shop"], "list of Snapshot").await?);
+    let listed = live.shows("snapshot list", &["shop"], "list of Snapshot").await?;
+    // The schedule follows the clock, so it may have added a snapshot, which is then the last one.
+    let all = listed.as_array().into_iter().flatten();
+    let scheduled = ids(&all.filter(|one| one["reason"] == "schedule").cloned().collect());
+    let left = ids(&listed);
+    let may_stay = |id: &String| [&first, &newest].contains(&id) || scheduled.contains(id);
     ensure!(
-        left.contains(&first) && left.contains(&newest) && left.len() == 2,
-        "{left:?} are left"
+        left.contains(&first) && (left.contains(&newest) || !scheduled.is_empty()) && left.iter().all(may_stay),
+        "{listed} are left"
     );
     live.shows("snapshot show", &["shop", &first], "Snapshot").await?;
     Ok(first)
