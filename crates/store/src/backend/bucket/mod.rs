@@ -171,6 +171,10 @@ fn is_interrupted(error: &(dyn std::error::Error + 'static)) -> bool {
 fn failure(key: &str, error: &Error) -> StoreError {
     let message = error.to_string();
     let has = |codes: [&str; 4]| codes.iter().any(|code| message.contains(code));
+    let denied = || {
+        let detail = format!("the store's credentials do not allow this: {}", shortened(&message));
+        StoreError::unavailable(key, detail)
+    };
     match error {
         Error::NotFound { .. } if message.contains("NoSuchBucket") || message.contains("ContainerNotFound") => {
             StoreError::unavailable(key, "the bucket does not exist: create it, or correct the store's URI")
@@ -184,13 +188,12 @@ fn failure(key: &str, error: &Error) -> StoreError {
         _ if message.contains("RequestTimeTooSkewed") => {
             StoreError::unavailable(key, "this machine's clock is off by more than 15 minutes: set it")
         }
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-            let detail = format!("the store's credentials do not allow this: {}", shortened(&message));
-            StoreError::unavailable(key, detail)
-        }
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => denied(),
         _ if has(["QuotaExceeded", "StorageFull", "InsufficientStorage", "EntityTooLarge"]) => {
             StoreError::Full(key.to_owned())
         }
+        // The library gives the error of a listing no kind.
+        _ if message.contains("403 Forbidden") || message.contains("401 Unauthorized") => denied(),
         _ if is_of_certificate(error) => {
             let cure =
                 "add caFile=PATH with its authority's certificate to the store's URI, and use the host name in it";
