@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use headwater_cluster::State;
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
 use headwater_cluster::integrity::CheckKind;
-use headwater_cluster::{Command, State};
 use headwater_host::ExitReason;
 use headwater_model::DeploymentName;
 use headwater_store::catalog::{self, CatalogName};
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::catalog_format::{Part, StoredCatalog, parted};
 use crate::base::context::NodeContext;
 use crate::base::encryption;
-use crate::base::submit::submit;
+use crate::base::submit::ask_check;
 use crate::node::Node;
 
 /// How often the state is checked. Changes within this time go into one catalog.
@@ -214,14 +214,7 @@ async fn watch(node: Weak<Node>) {
 /// Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
 async fn verify_structures(ctx: &NodeContext) {
     for (set, _) in ctx.control.state().replica_sets.iter() {
-        let command = Command::AskCheck {
-            set: set.clone(),
-            token: ctx.host.entropy.number(),
-            kind: CheckKind::Structure,
-            snapshot: None,
-            asked_ms: ctx.host.clock.now_ms(),
-        };
-        if let Err(fault) = submit(&ctx.control, command).await {
+        if let Err(fault) = ask_check(ctx, set, CheckKind::Structure, ctx.host.clock.now_ms()).await {
             tracing::warn!(%set, ?fault, "the structure is not verified; run `headwater verify data`");
         }
     }

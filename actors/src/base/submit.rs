@@ -1,12 +1,28 @@
 //! Submits commands to the control state, and turns refusals into those of the API.
 
+use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::{Command, Control, ControlError, Response, State};
+use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+
+use crate::base::context::NodeContext;
 
 /// Sends a command to the leader. When this returns, the command is durable and applied on this node.
 pub async fn submit(control: &Control, command: Command) -> Result<Response, Refusal> {
     let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
     accepted(response)
+}
+
+/// Requests a check of a whole replica set.
+pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, asked_ms: i64) -> Result<(), Refusal> {
+    let command = Command::AskCheck {
+        set: set.clone(),
+        token: ctx.host.entropy.number(),
+        kind,
+        snapshot: None,
+        asked_ms,
+    };
+    submit(&ctx.control, command).await.map(drop)
 }
 
 /// The control state as it would be after a command. The command is not submitted.

@@ -29,7 +29,7 @@ use headwater_model::Phase;
 use headwater_store::ownership;
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
+use crate::base::submit::{ask_check, submit};
 use crate::base::worker::{Fault, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
 use run::Run;
@@ -166,14 +166,7 @@ impl CheckWork {
     }
 
     async fn ask(&self, kind: CheckKind, asked_ms: i64) -> Result<(), Fault> {
-        let command = Command::AskCheck {
-            set: self.set.id.clone(),
-            token: self.set.ctx.host.entropy.number(),
-            kind,
-            snapshot: None,
-            asked_ms,
-        };
-        submit(&self.set.ctx.control, command).await?;
+        ask_check(&self.set.ctx, &self.set.id, kind, asked_ms).await?;
         Ok(())
     }
 }
