@@ -60,6 +60,7 @@ alerts:
   nodeDown: 5m                        # silence of a node that raises an alert
   lossShare: 50%                      # share of the documents, collections or databases whose disappearance at the source raises an alert; 0% for never
   lossWithin: 10m                     # time within which this share disappears
+  freeSpace: 10%                      # free share of a daemon's file systems below which an alert is raised; 0% for never
 
 # Settings of `headwater agent`, which ignores all others.
 agent:

@@ -286,6 +286,7 @@ fn tuned(settings: &Settings) -> Tuning {
             agent_down_s: settings.alert_agent_down_seconds,
             node_down_s: settings.alert_node_down_seconds,
             verification_interval_s: settings.verification_interval_seconds,
+            free_space_percent: settings.alert_free_space_percent,
             ..Thresholds::default()
         },
         encrypt: settings.encrypt,
@@ -421,7 +422,7 @@ mod tests {
 
     #[test]
     fn settings_reach_the_work_they_are_about() {
-        let text = "alerts:\n  nodeDown: 20m\n  oplogBehind: 90m\nchecks:\n  readRate: 3MiB\nhead:\n  blockCache: 5MiB\ncluster:\n  heartbeat: 300ms\n";
+        let text = "alerts:\n  nodeDown: 20m\n  freeSpace: 3%\n  oplogBehind: 90m\nchecks:\n  readRate: 3MiB\nhead:\n  blockCache: 5MiB\ncluster:\n  heartbeat: 300ms\n";
         let sources = Sources {
             flags: vec![],
             env: &|_| None,
@@ -435,6 +436,7 @@ mod tests {
         );
         let tuning = tuned(&settings);
         assert_eq!(tuning.thresholds.node_down_s, 20 * 60);
+        assert_eq!(tuning.thresholds.free_space_percent, 3);
         assert_eq!(tuning.thresholds.oplog_behind_s, 90 * 60);
         assert_eq!(tuning.check_bytes_per_second, 3 << 20);
         assert_eq!(tuning.block_cache_bytes, 5 << 20);

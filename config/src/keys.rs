@@ -219,6 +219,11 @@ pub const ALERTS_LOSS_WITHIN: Key = Key {
     path: "alerts.lossWithin",
     meaning: "time within which this share disappears",
 };
+/// When a directory is nearly full.
+pub const ALERTS_FREE_SPACE: Key = Key {
+    path: "alerts.freeSpace",
+    meaning: "free share of a daemon's file systems below which an alert is raised; 0% for never",
+};
 /// The file with master keys.
 pub const ENCRYPTION_MASTER_KEY_FILE: Key = Key {
     path: "encryption.masterKeyFile",
@@ -245,7 +250,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 39] = [
+pub const KEYS: [Key; 40] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -284,6 +289,7 @@ pub const KEYS: [Key; 39] = [
     ALERTS_NODE_DOWN,
     ALERTS_LOSS_FRACTION,
     ALERTS_LOSS_WITHIN,
+    ALERTS_FREE_SPACE,
     AGENT_READ_RATE,
 ];
 

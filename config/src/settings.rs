@@ -77,6 +77,8 @@ pub struct Settings {
     pub alert_loss_percent: u64,
     /// The number of seconds within which it must disappear.
     pub alert_loss_within_seconds: u64,
+    /// Percentage of free space below which a directory is nearly full; 0 for never.
+    pub alert_free_space_percent: u64,
     /// Bytes per second that the agent of a quickstart reads in initial syncs; `None` for no limit.
     pub agent_read_rate: Option<u64>,
 }
@@ -217,6 +219,7 @@ impl Settings {
             alert_node_down_seconds: seconds(&lookup, keys::ALERTS_NODE_DOWN, 300, "10s")?,
             alert_loss_percent: lookup.get(keys::ALERTS_LOSS_FRACTION, 50, percent)?,
             alert_loss_within_seconds: seconds(&lookup, keys::ALERTS_LOSS_WITHIN, 600, "1m")?,
+            alert_free_space_percent: lookup.get(keys::ALERTS_FREE_SPACE, limits::SPACE_LOW_PERCENT, percent)?,
             agent_read_rate: read_rate(&lookup)?,
             dir,
         })

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::StoreUri;
-use headwater_model::limits::{DOCTOR_STORE_S, SPACE_LOW_PERCENT};
+use headwater_model::limits::DOCTOR_STORE_S;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_store::backend::open::{self, Access, StoreUris};
 use headwater_store::objects::{Objects, StoreError};
@@ -114,7 +114,7 @@ pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
             output::bytes(total)
         );
         let found = Diagnosis::new("space", subject, text);
-        match free < total / 100 * SPACE_LOW_PERCENT {
+        match free < total / 100 * settings.alert_free_space_percent {
             true => found.warning("add space, or keep less: `headwater schedule set`, then `headwater groom run`"),
             false => found,
         }

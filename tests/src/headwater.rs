@@ -64,7 +64,8 @@ impl Headwater {
             agent: None,
             agent_flags: Vec::new(),
             services: None,
-            environment: Vec::new(),
+            // The disk of the machine may be nearly full, and no test is to depend on that.
+            environment: vec![("HEADWATER_ALERTS_FREE_SPACE".to_owned(), "0%".to_owned())],
             store: None,
             ca_file: None,
             steps_back: false,

@@ -242,7 +242,6 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     let about: Vec<_> = hook.received().into_iter().filter(|(_, alert)| alert == id).collect();
     ensure!(about.len() == 2, "{about:?}");
     let listed = headwater.json(&["alerts", "list"]).await?;
-    // The machine may be short of space, which is an alert as well.
     let of_damage = listed.as_array().into_iter().flatten().find(|alert| alert["id"] == id);
     ensure!(of_damage.is_some_and(|alert| alert["ended"].is_string()), "{listed}");
     let log = std::fs::read_to_string(headwater.log("daemon"))?;

@@ -175,7 +175,8 @@ export class Servers {
   private spawn(program: string, flags: string[]) {
     const path = join(this.folder, `${this.children.length}.log`);
     const log = openSync(path, "a");
-    const env = { HOME: this.folder };
+    // The disk of the machine may be nearly full, and no test is to depend on that.
+    const env = { HOME: this.folder, HEADWATER_ALERTS_FREE_SPACE: "0%" };
     this.children.push(spawn(program, flags, { cwd: this.folder, env, stdio: ["ignore", log, log] }));
     if (program === this.headwater) this.headwaterLogs.push(path);
     return path;

@@ -216,7 +216,7 @@ pub const DOCTOR_NODE_S: u64 = 50;
 pub const CLOCK_SKEW_WARNING_S: u64 = 5;
 /// `doctor` warns so many days before a certificate expires. Automatic renewals are due at 30 days, so one has failed.
 pub const CERTIFICATE_WARNING_DAYS: i64 = 21;
-/// A directory is nearly full with less than this percentage of free space, which a groom needs to rewrite packs.
+/// By default, a directory is nearly full with less than this percentage of free space, which a groom needs to rewrite packs.
 pub const SPACE_LOW_PERCENT: u64 = 10;
 /// The longest API key in a file: it has to fit into an HTTP header, and servers accept 8 KiB for all headers.
 pub const KEY_MAX_BYTES: usize = 4 << 10;

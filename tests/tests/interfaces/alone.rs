@@ -377,6 +377,7 @@ pub async fn every_setting_is_read(place: &Place) -> Result<()> {
         }
         std::fs::write(&config, format!("{text} {wrong}\n"))?;
         let mut by_file = place.headwater.command(["daemon", "--config", &config]);
+        by_file.env_remove(variable(key.path));
         let mut by_variable = place.headwater.command(["daemon"]);
         by_variable.env(variable(name), wrong);
         for command in [&mut by_file, &mut by_variable] {

@@ -29,6 +29,8 @@ pub struct Thresholds {
     pub problem_s: u64,
     /// Seconds between restore verifications; 0 for none.
     pub verification_interval_s: u64,
+    /// The percentage of free space below which a directory is nearly full; 0 for never.
+    pub free_space_percent: u64,
 }
 
 impl Default for Thresholds {
@@ -41,6 +43,7 @@ impl Default for Thresholds {
             node_down_s: 300,
             problem_s: 30,
             verification_interval_s: 86_400,
+            free_space_percent: SPACE_LOW_PERCENT,
         }
     }
 }
@@ -196,7 +199,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     for (node, directories) in &inputs.directories {
         let low = directories
             .iter()
-            .filter_map(|directory| space_low(state, *node, directory));
+            .filter_map(|directory| space_low(state, *node, directory, limits.free_space_percent));
         found.extend(low);
     }
     let silent = |sight: &NodeHealth| !sight.leaving && sight.silent_ms > limits.node_down_s.max(NODE_SILENT_S) * 1000;
@@ -275,11 +278,7 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Trouble
     Some(Trouble::new("clocks_differ", set.to_string(), &text))
 }
 
-/// A directory stays nearly full until it has more than this percentage of free space: otherwise every groom, which frees
-/// some space, could end the alert for a while.
-const SPACE_ENOUGH_PERCENT: u64 = 15;
-
-fn space_low(state: &State, node: NodeId, directory: &Directory) -> Option<Trouble> {
+fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u64) -> Option<Trouble> {
     let percent = directory
         .free_bytes
         .saturating_mul(100)
@@ -299,11 +298,8 @@ fn space_low(state: &State, node: NodeId, directory: &Directory) -> Option<Troub
         .alerts
         .get(&trouble.id)
         .is_some_and(|alert| alert.ended_ms.is_none());
-    let enough = if is_open {
-        SPACE_ENOUGH_PERCENT
-    } else {
-        SPACE_LOW_PERCENT
-    };
+    // An open alert needs half as much again to end: otherwise every groom, which frees some space, could end it for a while.
+    let enough = if is_open { low_percent * 3 / 2 } else { low_percent };
     (percent < enough).then_some(trouble)
 }
 
@@ -477,14 +473,16 @@ pub(super) mod tests {
     #[test]
     fn a_directory_is_nearly_full_until_there_is_clearly_more_space() {
         let mut state = state();
-        let low = |state: &State, percent: u64| {
+        let below = |state: &State, percent: u64, low_percent: u64| {
             let directory = Directory {
                 path: "/store".to_owned(),
                 free_bytes: percent,
                 total_bytes: 100,
             };
-            space_low(state, NodeId(1), &directory)
+            space_low(state, NodeId(1), &directory, low_percent)
         };
+        let low = |state: &State, percent: u64| below(state, percent, SPACE_LOW_PERCENT);
+        assert!(below(&state, 0, 0).is_none() && below(&state, 29, 30).is_some());
         assert_eq!(low(&state, 10), None);
         let trouble = low(&state, 9).unwrap();
         assert_eq!(trouble.id, "space_low:node 1:/store");
