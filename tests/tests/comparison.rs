@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::divergence::{DB, DIFFERENCES, alone, caught_up, diverged, finds_nothing, repair, verify};
 use headwater_tests::verification::{instant_of, until_complete};
-use headwater_tests::{ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, until};
+use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec, until};
 use mongodb::options::ReadConcern;
 use serde_json::Value;
 
@@ -95,12 +95,20 @@ async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() 
     Ok(())
 }
 
+async fn insert_on_all_members(source: &ReplicaSet, id: i32) -> Result<()> {
+    // Without a limit the insert would wait forever for a member that has ended.
+    let concern = doc! { "w": 3, "wtimeout": 120_000 };
+    let insert = doc! { "insert": "orders", "documents": [{ "_id": id }], "writeConcern": concern };
+    let answer = source.client().database(DB).run_command(insert).await?;
+    ensure!(!answer.contains_key("writeConcernError"), "{answer}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = env.replica_set(ReplicaSetSpec::three().not_replayable()).await?;
-    let insert = doc! { "insert": "orders", "documents": [{ "_id": 7 }], "writeConcern": { "w": 3 } };
-    source.client().database(DB).run_command(insert).await?;
+    insert_on_all_members(&source, 7).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
@@ -122,8 +130,7 @@ async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
         Ok(())
     })
     .await?;
-    let everywhere = doc! { "insert": "orders", "documents": [{ "_id": 8 }], "writeConcern": { "w": 3 } };
-    source.client().database(DB).run_command(everywhere).await?;
+    insert_on_all_members(&source, 8).await?;
     let freeze = doc! { "replSetFreeze": 600 };
     source
         .member(damaged)

@@ -120,9 +120,12 @@ impl Mongod {
             .arg(&data)
             .arg("--logpath")
             .arg(self.log());
-        if let Some(set) = &self.spec.replica_set {
-            command.args(["--replSet", set, "--oplogSize", &self.spec.oplog_mib.to_string()]);
-        }
+        match &self.spec.replica_set {
+            Some(set) => command.args(["--replSet", set, "--oplogSize", &self.spec.oplog_mib.to_string()]),
+            // A member that runs alone would create `config.system.sessions` with a UUID of its own. Back in its replica set,
+            // it would abort when the primary creates that collection.
+            None => command.args(["--setParameter", "disableLogicalSessionCacheRefresh=true"]),
+        };
         for (name, value) in &self.spec.parameters {
             command.args(["--setParameter", &format!("{name}={value}")]);
         }
