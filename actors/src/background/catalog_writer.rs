@@ -149,14 +149,10 @@ async fn newest_part(ctx: &NodeContext, name: &DeploymentName) -> Result<Option<
 /// Writes a catalog; returns whether the store now has these contents.
 async fn write(objects: &dyn Objects, index: u64, now: &StoredCatalog) -> Result<bool, StoreError> {
     let own = &now.plain.cluster;
-    match ownership::owner(objects).await? {
-        Some(owner) if owner == *own => {}
-        // After a recovery the store belongs to another cluster, and this one must not write to it any more.
-        Some(_) => return Ok(false),
-        // A catalog proves that the store belongs to this cluster. So none may be written to an empty folder, where the
-        // real store may just not be mounted.
-        None if ownership::reclaim(objects, own).await? == ClusterTraces::Of(own.clone()) => {}
-        None => return Ok(false),
+    // After a recovery the store belongs to another cluster, and this one must not write to it any more. A missing claim is
+    // left to `watch`, which also verifies what else is missing.
+    if ownership::owner(objects).await?.as_ref() != Some(own) {
+        return Ok(false);
     }
     let name = CatalogName {
         recoveries: now.plain.recoveries,
@@ -237,13 +233,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_claim_that_was_deleted_comes_back_with_the_next_catalog_but_not_in_an_empty_place() {
+    async fn no_catalog_is_written_without_the_claim() {
         let (objects, own) = (MemoryObjects::default(), of_cluster("a"));
         ownership::write_owner(&objects, "a").await.unwrap();
         assert!(write(&objects, 1, &own).await.unwrap());
         objects.delete(ownership::KEY).await.unwrap();
-        assert!(write(&objects, 2, &own).await.unwrap());
-        assert_eq!(ownership::owner(&objects).await.unwrap().as_deref(), Some("a"));
+        assert!(!write(&objects, 2, &own).await.unwrap());
+        let owner = ownership::owner(&objects).await.unwrap();
+        assert_eq!(owner, None, "`watch` would not notice that something deletes objects");
         let unmounted = MemoryObjects::default();
         assert!(!write(&unmounted, 3, &own).await.unwrap());
         assert!(unmounted.contents().is_empty(), "it would prove that the place is ours");
