@@ -125,13 +125,15 @@ pub async fn start_node(
             .await
             .context("cannot use the store")?
             .is_none();
-    if let Some(store) = opened.without_conditions.first() {
-        let joins = !begins && !seeds.is_empty() && Identity::load(&kv)?.is_none();
-        anyhow::ensure!(
-            !joins,
+    let unshareable = opened.without_conditions.first().map(|store| {
+        format!(
             "{store} does not honour conditional writes, so two daemons could replace each other's oplog there: run a single \
              daemon, or move the backups to another service with `headwater store move`"
-        );
+        )
+    });
+    if let Some(reason) = &unshareable {
+        let joins = !begins && !seeds.is_empty() && Identity::load(&kv)?.is_none();
+        anyhow::ensure!(!joins, "{reason}");
     }
     transport
         .addresses()
@@ -192,6 +194,7 @@ pub async fn start_node(
             })),
             channels: notify::channels(&settings.channels, calls.flatten(), &host_name(), &host)?,
             seeds,
+            unshareable,
             backing_sets: opened.backing_sets,
             keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),
             ..tuned(&settings)

@@ -18,6 +18,9 @@ const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Backup {
     pub(crate) async fn admit_node(&self, token: u64, address: String, program: &[u8]) -> Result<JoinReply, Refusal> {
+        if let Some(reason) = &self.node.ctx.tuning.unshareable {
+            return Err(Refusal::new(RefusalKind::Conflict, reason.clone()));
+        }
         let control = &self.node.ctx.control;
         let program: Program = serde_json::from_slice(program).unwrap_or(Program::FIRST);
         let fits = || match control.state().level {

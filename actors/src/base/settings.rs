@@ -43,6 +43,8 @@ pub struct Tuning {
     pub node_timeouts: NodeTimeouts,
     /// The MongoDB replica sets that hold the stores. None of them may be a source.
     pub backing_sets: Vec<BackingSet>,
+    /// Why the store cannot be shared with another daemon, if it cannot.
+    pub unshareable: Option<String>,
     /// When slices of stored oplog are merged.
     pub merge: MergeSettings,
     /// When packs are groomed.
@@ -115,6 +117,7 @@ impl Default for Tuning {
             machine: None,
             step_timings: Timings::default(),
             channels: Channels::default(),
+            unshareable: None,
             keyring: Keyring::default(),
             encrypt: false,
             program: Program::OWN,

@@ -136,18 +136,30 @@ async fn a_store_without_conditional_writes_admits_no_second_daemon() -> Result<
     first.start_daemon().await?;
     let found = first.run(["doctor"]).await?;
     ensure!(found.stdout.contains("does not honour conditional writes"), "{found:?}");
-    let second = env.headwater()?.with_store(&store);
-    let second = second.with_env("HEADWATER_CLUSTER_JOIN", &format!("127.0.0.1:{}", first.port()));
     let key = first.node_folder().join("cluster.key");
-    let started = second
-        .with_env("HEADWATER_CLUSTER_KEY_FILE", shop::text(&key)?)
-        .start_daemon()
-        .await;
+    let joining = |store: &str| -> Result<Headwater> {
+        let daemon = env.headwater()?.with_store(store);
+        Ok(daemon
+            .with_env("HEADWATER_CLUSTER_JOIN", &format!("127.0.0.1:{}", first.port()))
+            .with_env("HEADWATER_CLUSTER_KEY_FILE", shop::text(&key)?))
+    };
+    let started = joining(&store)?.start_daemon().await;
     ensure!(
         started
             .as_ref()
             .is_err_and(|e| e.to_string().contains("run a single daemon")),
         "{started:?}"
     );
-    Ok(())
+
+    // This daemon finds nothing wrong with the store, like one of an older release. The cluster rejects it.
+    let mut unaware = joining(&service.uri("p"))?;
+    let log = unaware.log("daemon");
+    let is_rejected = || async {
+        let log = std::fs::read_to_string(&log).unwrap_or_default();
+        Ok(log.contains("run a single daemon").then_some(()))
+    };
+    tokio::select! {
+        started = unaware.start_daemon() => anyhow::bail!("the daemon did not wait for its admission: {started:?}"),
+        rejected = until("the cluster to reject the daemon", is_rejected) => rejected,
+    }
 }
