@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bson::{Bson, Document, doc};
 use headwater_mongo::shard_identity;
 
-use crate::load::features::release;
+use crate::load::features::{Release, release};
 use crate::load::{LoadFault, Target};
 
 /// What a target reports about itself.
@@ -18,6 +18,8 @@ pub(super) struct Member {
     /// `configsvr`, `shardsvr`, or empty.
     pub role: String,
     pub fcv: String,
+    /// Whether a change of that version was begun and not finished.
+    pub is_changing_fcv: bool,
     pub version: String,
     /// The shard that it is already, if any.
     pub shard: Option<String>,
@@ -79,6 +81,9 @@ impl Member {
             mongos: false,
             role: role.to_owned(),
             fcv: about.fcv,
+            is_changing_fcv: parameters
+                .get_document("featureCompatibilityVersion")
+                .is_ok_and(|fcv| fcv.contains_key("targetVersion")),
             version: about.version,
             shard,
             shards,
@@ -142,15 +147,27 @@ pub(super) fn check_target_shard(member: &Member, name: &str, resumed: bool) -> 
     fault.or_else(|| taken.map(|shard| format!("it is shard {shard} of a cluster already; name a fresh replica set")))
 }
 
-/// Raises a target to the feature compatibility version of the source, because a fresh shard starts with the version before its
-/// own.
-pub(super) async fn raise(target: &Target, member: &Member, needed: &str) -> Result<(), LoadFault> {
-    let (Some(is), Some((major, minor))) = (release(&member.fcv), release(needed)) else {
+/// Why a target cannot have a feature compatibility version. A server supports none before the last major release.
+pub(super) fn too_new(member: &Member, (major, minor): Release) -> Option<String> {
+    let oldest = match release(&member.version)? {
+        (5, 0) => (4, 4),
+        (own, 0) => (own.saturating_sub(1), 0),
+        (own, _) => (own, 0),
+    };
+    ((major, minor) < oldest).then(|| {
+        format!(
+            "MongoDB {} cannot have the feature compatibility version {major}.{minor} of the source; restore to servers of \
+             {major}.{minor} or of the next major release, and upgrade those",
+            member.version
+        )
+    })
+}
+
+/// Gives a target the feature compatibility version of the source.
+pub(super) async fn set_compatibility(target: &Target, member: &Member, fcv: Option<Release>) -> Result<(), LoadFault> {
+    let Some((major, minor)) = fcv.filter(|_| release(&member.fcv) != fcv || member.is_changing_fcv) else {
         return Ok(());
     };
-    if is >= (major, minor) {
-        return Ok(());
-    }
     let mut command = doc! { "setFeatureCompatibilityVersion": format!("{major}.{minor}") };
     if release(&member.version) >= Some((7, 0)) {
         command.insert("confirm", true);
@@ -173,6 +190,24 @@ pub(super) fn first(reply: &Document) -> Option<&Document> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_takes_no_compatibility_before_its_last_major_release() {
+        for (version, fcv, is_taken) in [
+            ("8.0.23", (7, 0), true),
+            ("8.0.23", (6, 0), false),
+            ("8.3.7", (8, 0), true),
+            ("8.3.7", (7, 0), false),
+            ("5.0.9", (4, 4), true),
+            ("4.4.6", (4, 4), true),
+        ] {
+            let member = Member {
+                version: version.to_owned(),
+                ..Member::default()
+            };
+            assert_eq!(too_new(&member, fcv).is_none(), is_taken, "{version} {fcv:?}");
+        }
+    }
 
     fn member(role: &str) -> Member {
         Member {

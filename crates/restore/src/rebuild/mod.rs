@@ -14,8 +14,8 @@
 //! whatever else servers record for themselves start empty. After an interruption every step can be repeated.
 //!
 //! MongoDB does not document such a restore. The order and the documents were found by experiments with 6.0.5: a fresh shard
-//! joins as soon as its `admin.system.version` has the document `shardIdentity`, without a restart. Before that its feature
-//! compatibility version must be raised, since servers that are started as shards begin with an old one.
+//! joins as soon as its `admin.system.version` has the document `shardIdentity`, without a restart. Before that every member gets
+//! the feature compatibility version of the source: fresh shards begin with an old one, and fresh config servers with their own.
 
 mod cluster;
 mod freshness;
@@ -29,7 +29,7 @@ use bson::{Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_model::ids::CONFIG_SHARD;
 
-use crate::load::features::release;
+use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::target::majority;
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
@@ -151,6 +151,8 @@ fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadFau
 struct Members {
     /// `config.version.clusterId`.
     cluster_id: bson::Bson,
+    /// The feature compatibility version that all have.
+    fcv: Option<Release>,
     config: Member,
     shards: BTreeMap<String, Member>,
 }
@@ -179,12 +181,14 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
         }
         shards.insert(name.clone(), member);
     }
-    for (target, member) in [(&new.config, &config)].into_iter().chain(pairs(new, &shards)) {
-        refuse(
-            target,
-            release(needed).and_then(|needed| too_old(&member.version, needed)),
-        )?;
-        freshness::raise(target, member, needed).await?;
+    let all = || [(&new.config, &config)].into_iter().chain(pairs(new, &shards));
+    let fcv = release(needed);
+    for (target, member) in all() {
+        let why = fcv.and_then(|fcv| too_old(&member.version, fcv).or_else(|| freshness::too_new(member, fcv)));
+        refuse(target, why)?;
+    }
+    for (target, member) in all() {
+        freshness::set_compatibility(target, member, fcv).await?;
     }
     let version = new
         .config
@@ -197,6 +201,7 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
     })?;
     Ok(Members {
         cluster_id,
+        fcv,
         config,
         shards,
     })
@@ -242,12 +247,19 @@ fn identity(shard: &str, members: &Members) -> Document {
     }
 }
 
-/// Checks that every shard has its identity, and that the config servers know all shards.
+/// Checks that all members have one feature compatibility version, that every shard has its identity, and that the config
+/// servers know all shards. The UUIDs of the rows and of the shards' collections come from one catalog.
 async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
     let refused = |what: String, found: &Document| LoadFault::Refused {
         what,
         detail: format!("it says {found}"),
     };
+    for target in [&new.config].into_iter().chain(new.shards.values()) {
+        let fcv = target.about().await?.fcv;
+        let differs = members.fcv.is_some() && release(&fcv) != members.fcv;
+        let why = format!("its feature compatibility version is {fcv}, unlike that of the source");
+        refuse(target, differs.then_some(why))?;
+    }
     for (name, target) in &new.shards {
         let state = target.run("admin", &doc! { "shardingState": 1 }).await?;
         let joined =
