@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use headwater_actors::disks::Measure;
 use headwater_actors::enrol::{JoinOptions, NodeIdentity, claim_separate_stores, join, keep_claims};
-use headwater_actors::{Backup, LossLimits, NodeContext, Outlines, Readers, Tuning};
+use headwater_actors::{Backup, Eras, LossLimits, NodeContext, Outlines, Readers, Tuning};
 use headwater_cluster::alerts::{Directory, Thresholds};
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{Control, Identity, NodeId, Program};
@@ -180,6 +180,7 @@ pub async fn start_node(
         objects: opened.objects,
         node,
         outlines: Outlines::default(),
+        eras: Eras::default(),
         readers: Readers::default(),
         tuning: Tuning {
             scratch: Some(scratch),

@@ -20,6 +20,7 @@ pub use api::{access, audit as auditing};
 pub use base::archive::{self, ArchiveStream};
 pub use base::channels as notify;
 pub use base::context::NodeContext;
+pub use base::eras::Eras;
 pub use base::machine::Machine;
 pub use base::outlines::Outlines;
 pub use base::readers::Readers;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_actors::enrol::{self, JoinOptions, NodeIdentity};
-use headwater_actors::{Backup, GroomRules, NodeContext, Outlines, Tuning};
+use headwater_actors::{Backup, Eras, GroomRules, NodeContext, Outlines, Tuning};
 use headwater_cluster::{Addresses, Control, NodeId, Program, Settings};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::{ExitReason, Host, Kv};
@@ -112,6 +112,7 @@ impl Run {
             objects,
             node,
             outlines: Outlines::default(),
+            eras: Eras::default(),
             readers: Default::default(),
             tuning: Tuning {
                 memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {

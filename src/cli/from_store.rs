@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use headwater_actors::recovery::plan::Report;
-use headwater_actors::{Backup, NodeContext, Outlines, Readers, Tuning};
+use headwater_actors::{Backup, Eras, NodeContext, Outlines, Readers, Tuning};
 use headwater_config::keys as settings_keys;
 use headwater_model::{DeploymentName, KeyRole, Ts};
 use headwater_protocol::internal::ClusterKey;
@@ -140,6 +140,7 @@ impl Wanted {
             control,
             objects,
             outlines: Outlines::default(),
+            eras: Eras::default(),
             readers: Readers::default(),
             tuning: Tuning {
                 scratch: Some(scratch.to_owned()),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
+use headwater_protocol::admin::{At, Destination, REPEATED_ID, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::redact;
 use tokio::time::Instant;
@@ -384,7 +384,9 @@ impl Restore {
         let missing = match (done.left_out.as_slice(), self.destination()) {
             ([], Destination::Archive) => String::new(),
             ([], _) => "; the target refused nothing".to_owned(),
-            _ if self.skip_damaged => ", but for what is left out above".to_owned(),
+            (parts, _) if self.skip_damaged || parts.iter().any(|part| part.contains(REPEATED_ID)) => {
+                ", but for what is left out above".to_owned()
+            }
             (parts, _) => {
                 let names: Vec<String> = parts
                     .iter()
@@ -459,8 +461,7 @@ pub fn complete(done: &RestoreView) -> Outcome {
     match done.left_out.len() {
         0 => Ok(()),
         parts => {
-            let what =
-                format!("restored all but {parts} of its parts, which the target refused or the backup has lost");
+            let what = format!("restored all but {parts} of its parts");
             let failure = Failure::new(Exit::Incomplete, format!("restore {} {what}", done.id));
             Err(failure.help("what is missing is named above; everything else is at the target and can be used"))
         }

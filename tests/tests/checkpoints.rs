@@ -137,9 +137,9 @@ async fn whatever_is_restored_of_a_busy_cluster_is_exact_while_daemons_agents_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_waits_for_the_end_of_a_resharding() -> Result<()> {
+async fn a_checkpoint_during_a_resharding_does_not_wait_and_is_whole() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let spec = ReplicaSetSpec::single().parameter("reshardingMinimumOperationDurationMillis", 20_000);
+    let spec = ReplicaSetSpec::single().parameter("reshardingMinimumOperationDurationMillis", 3_600_000);
     let cluster = Cluster::start_with(&env, 2, spec).await?;
     let mut router = cluster.router().await?;
     router.create_database("d", "sh0").await?;
@@ -156,29 +156,17 @@ async fn a_checkpoint_waits_for_the_end_of_a_resharding() -> Result<()> {
             Ok((!router.reshardings().await?.is_empty()).then_some(()))
         })
         .await?;
-        // A scheduled checkpoint may be in progress. If it has its cluster time already, the requested one follows.
-        let (id, what) = until("a checkpoint to wait", || async {
-            headwater.run(["snapshot", "take", "shop"]).await?;
-            let list = headwater.json(&["snapshot", "list", "shop"]).await?;
-            let waiting = |view: &serde_json::Value| {
-                let what = view["waits_for"].as_str()?;
-                Some((view["id"].as_str()?.to_owned(), what.to_owned()))
-            };
-            Ok(list.as_array().and_then(|list| list.iter().find_map(waiting)))
-        })
-        .await?;
-        ensure!(what.contains("resharding of d.h"), "{what}");
-        outcome(&headwater, &id).await?.map_err(anyhow::Error::msg)?;
-        headwater.json(&["snapshot", "show", "shop", &id]).await
+        sealed(&headwater).await
     };
-    let (resharded, view) = tokio::join!(resharding, checkpoint);
-    resharded?;
-    let view = view?;
+    let view = tokio::select! {
+        ended = resharding => anyhow::bail!("the resharding has ended: {ended:?}"),
+        view = checkpoint => view?,
+    };
     ensure!(view["possibly_inconsistent"].is_null(), "{view}");
-    ensure!(
-        router.reshardings().await?.is_empty(),
-        "it was sealed while {:?} went on",
-        router.reshardings().await?
-    );
+    let at = format!("snapshot:{}", view["id"].as_str().context("an id")?);
+    let counted = headwater
+        .json(&["query", "shop", "d.h", "--at", &at, "--count"])
+        .await?;
+    ensure!(counted["count"] == 40, "{counted}");
     Ok(())
 }

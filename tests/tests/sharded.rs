@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Document, Timestamp, doc};
 use futures::TryStreamExt;
-use headwater_tests::bank::observe::{self, until_complete, until_stored};
+use headwater_tests::bank::observe::{self, position, until_complete, until_stored};
 use headwater_tests::bank::restored::instant;
 use headwater_tests::bank::{Bank, Business, NS, Truth, add};
 use headwater_tests::{
@@ -55,13 +55,16 @@ async fn config_servers_lead_to_every_shard_also_to_one_that_comes_later_or_leav
     cluster.add_shard(&env).await?;
     let members = until_complete(&headwater, 4).await?;
     ensure!(role_of(&members, "shop/sh2") == "shard sh2");
-    let lengths = |timeline: &Value| ["ranges", "whole_cluster"].map(|what| timeline[what].as_array().map(Vec::len));
+    // The instants before the addition are a range of their own.
+    let has_new_shard = |timeline: &Value| {
+        let ranges = timeline["ranges"].as_array().filter(|ranges| ranges.len() == 4)?;
+        let own = ranges.iter().find(|range| range["replica_set"] == "shop/sh2")?;
+        let newest = timeline["whole_cluster"].as_array()?.last()?;
+        (position(&newest["from"])? >= position(&own["range"]["from"])?).then_some(())
+    };
+    let timeline = ["timeline", "shop"];
     headwater
-        .until(
-            "all of the cluster to be restorable",
-            &["timeline", "shop"],
-            |timeline| (lengths(timeline) == [Some(4), Some(1)]).then_some(()),
-        )
+        .until("all of the cluster to be restorable", &timeline, has_new_shard)
         .await?;
 
     until("the shard to leave", || async {

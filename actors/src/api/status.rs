@@ -10,14 +10,14 @@ use headwater_protocol::admin::{
 };
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::redact;
-use headwater_restore::plan::{Base, ContiguousRange};
+use headwater_restore::plan::{Base, ContiguousRange, Restorable};
 
 use crate::api::backup::Backup;
 use crate::api::checkpoints;
 use crate::api::schedule::{explain, tier_text};
 use crate::base::error::not_found;
 use crate::node::{sharding, store_conditions};
-use crate::restores::{bases, oplog_range, undamaged};
+use crate::restores::{bases, eras, oplog_range, undamaged};
 
 impl Backup {
     pub(crate) async fn deployment_view(&self, name: &DeploymentName) -> Result<DeploymentView, Refusal> {
@@ -110,12 +110,39 @@ impl Backup {
             let of = view.members.first().unwrap_or(&view.replica_set);
             !view.complete || state.snapshots.contains_key(&(of.clone(), view.id.clone()))
         });
-        let whole_cluster = sharding::whole_cluster(&state, name, &joined);
+        let whole_cluster = self.whole_cluster(&state, name, &joined).await?;
         Ok(Timeline {
             ranges,
             snapshots,
             whole_cluster,
         })
+    }
+
+    /// The cluster times at which every member of that time can be restored; empty for a replica set.
+    async fn whole_cluster(
+        &self,
+        state: &State,
+        name: &DeploymentName,
+        ranges: &[TimelineRange],
+    ) -> Result<Vec<Range>, Refusal> {
+        let config = headwater_cluster::checkpoints::config_server_set(state, name);
+        let mut all = Vec::new();
+        for of_config in ranges
+            .iter()
+            .filter(|range| Some(&range.replica_set) == config.as_ref())
+        {
+            let range = Restorable {
+                incarnation: of_config.incarnation,
+                from: of_config.range.from.into(),
+                to: of_config.range.to.into(),
+            };
+            let config = self.to_read(&of_config.replica_set).await?;
+            all.extend(eras::readable_eras(&config, range).await?);
+        }
+        Ok(eras::whole(&all, |set| {
+            let own = ranges.iter().filter(|range| range.replica_set.set() == set);
+            own.map(|range| range.range).collect()
+        }))
     }
 
     /// The status of the whole cluster.

@@ -6,6 +6,7 @@ use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
 use headwater_store::objects::Objects;
 
+use crate::base::eras::Eras;
 use crate::base::outlines::Outlines;
 use crate::base::readers::Readers;
 use crate::base::settings::Tuning;
@@ -25,6 +26,8 @@ pub struct NodeContext {
     pub tuning: Tuning,
     /// The outlines that were made lately.
     pub outlines: Outlines,
+    /// Which shards the clusters had when.
+    pub eras: Eras,
     /// The repositories of other owners that were read lately.
     pub readers: Readers,
 }

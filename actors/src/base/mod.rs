@@ -5,6 +5,7 @@ pub mod channels;
 pub mod child;
 pub mod context;
 pub mod encryption;
+pub mod eras;
 pub mod error;
 pub mod machine;
 pub(crate) mod needs;

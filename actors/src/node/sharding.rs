@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use headwater_cluster::sharding::{self, Member, Role};
 use headwater_cluster::{Deployment, Sharding, State};
-use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::admin::{Range, TimelineRange};
+use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest, Refusal, RefusalKind};
 
 use crate::base::submit::submit;
 use crate::node::Node;
 use crate::replica_set::live_status::AgentReport;
-use crate::restores::shared::shared;
 
 fn found(report: &ClusterReport) -> Sharding {
     let members = report.members.iter().map(|member| {
@@ -82,19 +80,6 @@ pub fn role(state: &State, set: &ReplicaSetId, report: &AgentReport) -> Option<S
         true => format!("{role}, no longer in the cluster; its snapshots stay"),
         false => role,
     })
-}
-
-/// The cluster times at which every present member of a cluster can be restored; empty for a replica set.
-pub fn whole_cluster(state: &State, name: &DeploymentName, ranges: &[TimelineRange]) -> Vec<Range> {
-    let Some(sharding) = state.deployments.get(name).and_then(|known| known.sharding.as_ref()) else {
-        return Vec::new();
-    };
-    let of_member = |set: &String| {
-        let own = ranges.iter().filter(|range| range.replica_set.set() == set);
-        own.map(|range| range.range).collect::<Vec<_>>()
-    };
-    let members = sharding.present().map(|(set, _)| of_member(set));
-    members.reduce(|common, own| shared(&common, &own)).unwrap_or_default()
 }
 
 /// The type of a deployment, for users.

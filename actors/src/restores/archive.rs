@@ -102,7 +102,7 @@ async fn write_archive(
             _ = update_progress(set, id, |progress| progress.done_bytes = read).await;
         }
     }
-    Ok(remarks)
+    Ok([skipped.warnings(), remarks].concat())
 }
 
 fn reader_closed(_: ReaderClosed) -> Refusal {

@@ -19,12 +19,20 @@ pub struct StoredRequest {
     /// Whether it restores a whole sharded cluster.
     #[serde(default)]
     pub whole: bool,
+    /// Whether its cursor may follow the order of `_id` over all shards. A node before feature level 3 would misread that.
+    #[serde(default)]
+    pub merges_by_key: bool,
 }
 
 impl StoredRequest {
     pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
         let view = shortened(view, VIEW_KEPT_BYTES);
-        StoredRequest { request, view, whole }
+        StoredRequest {
+            request,
+            view,
+            whole,
+            merges_by_key: false,
+        }
     }
 }
 

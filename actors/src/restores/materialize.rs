@@ -1,5 +1,6 @@
 //! Rebuilds a replica set at the instant of a plan: the base image, with the oplog applied up to there.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_cluster::{State, checkpoints, retention};
@@ -7,6 +8,7 @@ use headwater_head::{HeadError, Image};
 use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::materialize::{Extent, Instant, MaterializeFault, PointInTimeData, Prepared};
+use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::{Base, Plan};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
@@ -15,6 +17,7 @@ use headwater_store::oplog_store::OplogStore;
 use super::refusals::refuse_undecided;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
+use crate::replica_set::scratch::scratch_in_memory;
 
 /// Opens the base image and applies the oplog up to the plan's instant. `scratch` stores what does not fit in memory.
 pub async fn materialize(
@@ -64,6 +67,25 @@ pub(super) async fn materialize_from(
         Some(undecided) if oplog.is_some() || !plan.verbatim => Err(refuse_undecided(set, plan, undecided).await?),
         _ => Ok(made),
     }
+}
+
+/// The names at a plan's instant, and the documents that define something. No transaction is waited for, since none over
+/// several shards changes those.
+pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, Refusal> {
+    let image = image(set, &plan.base).await?;
+    let (oplog, until) = match plan.is_whole_image() {
+        true => (None, image.applied.ts),
+        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
+    };
+    let instant = Instant {
+        image,
+        oplog: oplog.as_ref(),
+        until,
+        prepared: Prepared::AtEntry,
+        extent: Extent::Named(Namespaces::Nothing, BTreeSet::new()),
+    };
+    let made = headwater_restore::materialize::materialize(blocks(set), scratch_in_memory(set).await?, instant);
+    Box::pin(made).await.map_err(materialize_refusal)
 }
 
 /// Whether an image belongs to a checkpoint.

@@ -3,6 +3,8 @@
 //!
 //! - [`mod@inventory`]: the images and oplog that a restore can start from.
 //! - [`mod@plan`]: the plan for one replica set; [`mod@whole`]: for a sharded cluster at one cluster time.
+//! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
+//! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
 //! - [`mod@request`]: which collections a request selects; [`mod@kept`]: how the control state stores it.
 //! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
@@ -13,17 +15,21 @@
 //! - [`mod@past`]: reads an instant or the oplog without a restore.
 
 mod archive;
+mod catalog;
 mod damage;
+pub mod eras;
+mod history;
 mod inventory;
 mod kept;
 mod materialize;
+mod members;
 mod open;
 mod outlines;
 pub mod past;
 mod plan;
 mod refusals;
 mod request;
-pub mod shared;
+mod shared;
 mod target;
 mod whole;
 
@@ -48,11 +54,12 @@ pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
 pub use kept::{StoredRequest, is_to_archive, stored_request};
 pub use materialize::materialize;
+pub use members::{Members, Names};
 pub use open::source_of;
 pub use plan::plan;
 pub use request::chosen;
 pub use target::RestoreTarget;
-pub use whole::{Members, Names, open as open_whole, plan as plan_whole};
+pub use whole::{open as open_whole, plan as plan_whole};
 
 /// How often a restore is planned again because its image expired before the control state named it.
 const PLANS: usize = 5;
@@ -156,23 +163,24 @@ pub async fn create_whole(members: &Members, order: RestoreOrder) -> Result<Rest
             at: planned.at.clone(),
             ..order.request.clone()
         };
-        store(
-            &members.config,
-            token,
-            StoredRequest::new(request, planned.view, true),
-            uses,
-        )
-        .await
+        let kept = StoredRequest {
+            merges_by_key: members.config.ctx.control.state().level >= Level::THIRD,
+            ..StoredRequest::new(request, planned.view, true)
+        };
+        store(&members.config, token, kept, uses).await
     })
     .await
 }
 
+fn is_overtaken(refusal: &Refusal) -> bool {
+    matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound)
+}
+
 /// Plans again if an image expired meanwhile: before the control state named it, or while it was read.
 pub async fn replan_if_overtaken<T>(once: impl AsyncFn() -> Result<T, Refusal>) -> Result<T, Refusal> {
-    let overtaken = |refusal: &Refusal| matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound);
     for _ in 1..PLANS {
         match once().await {
-            Err(refusal) if overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
+            Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
             ended => return ended,
         }
     }

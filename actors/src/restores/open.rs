@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use headwater_cluster::Restore;
+use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::Refusal;
 use headwater_restore::materialize::Extent;
+use headwater_restore::routing::Repeats;
 use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
 
@@ -18,7 +20,7 @@ use super::whole;
 use crate::replica_set::ReplicaSetContext;
 
 /// The source of a restore in the control state, and the version of the servers that the data came from. What it leaves
-/// out for damage is added to `skipped`.
+/// out is added to `skipped`.
 pub async fn source_of(
     set: &Arc<ReplicaSetContext>,
     id: u64,
@@ -28,9 +30,13 @@ pub async fn source_of(
     let kept = stored_request(id, restore)?;
     let scratch = crate::replica_set::scratch::scratch(set, id).await?;
     if kept.whole {
-        return Ok(whole::open(set, &kept.request, restore, scratch, skipped)
-            .await?
-            .merged());
+        let repeats = match kept.request.to {
+            Destination::Archive => Repeats::Kept(skipped.clone()),
+            _ if kept.merges_by_key => Repeats::LeftOut(skipped.clone()),
+            _ => Repeats::Unnoticed,
+        };
+        let opened = whole::open(set, &kept.request, restore, scratch, skipped).await?;
+        return Ok(opened.merged(repeats));
     }
     let plan = plan_kept_at(set, &kept.request.at, restore).await?;
     let extent = match selection(&kept.request)?.is_everything() {

@@ -13,7 +13,6 @@ use headwater_restore::plan::Plan;
 use headwater_restore::source::Source;
 
 use super::materialize::{head_refusal, materialize};
-use super::request::source_refusal;
 use crate::base::outlines::{Key, Outline};
 use crate::replica_set::scratch::scratch_in_memory;
 use crate::replica_set::{ReplicaSetContext, lost_blocks};
@@ -82,7 +81,7 @@ async fn made(set: &ReplicaSetContext, plan: &Plan) -> Result<(Outline, bool), R
             lost.extend(LostRange::joined(holes.iter().map(range).collect()));
         }
     }
-    let definitions = made.definitions(MOST_BYTES).await.map_err(source_refusal)?;
+    let definitions = made.definitions(MOST_BYTES).await?;
     let is_small = definitions.is_some();
     let source: Arc<dyn Source> = match definitions {
         Some(definitions) => Arc::new(definitions),

@@ -111,14 +111,18 @@ fn describe(refused: &NotRestorable) -> String {
     format!("{reason}; {}", nearest(refused.before, refused.after))
 }
 
+/// A position with its time.
+pub(super) fn instant(ts: Ts) -> String {
+    format!("{} ({ts})", rfc3339(i64::from(ts.seconds()) * 1000))
+}
+
 fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {
-    let shown = |ts: Ts| format!("{} ({ts})", rfc3339(i64::from(ts.seconds()) * 1000));
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
-        (Some(before), None) => format!("the nearest restorable instant is {}", shown(before)),
-        (None, Some(after)) => format!("the first restorable instant is {}", shown(after)),
+        (Some(before), None) => format!("the nearest restorable instant is {}", instant(before)),
+        (None, Some(after)) => format!("the first restorable instant is {}", instant(after)),
         (Some(before), Some(after)) => {
-            let (before, after) = (shown(before), shown(after));
+            let (before, after) = (instant(before), instant(after));
             format!("the nearest restorable instants are {before} and {after}")
         }
     }

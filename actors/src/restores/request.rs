@@ -1,13 +1,13 @@
 //! Which collections and accounts a request selects.
 
 use headwater_protocol::admin::{Destination, RestoreRequest};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::agent::Refusal;
 use headwater_restore::accounts;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
 use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Accounts, Chosen, Item, Selection, choose};
-use headwater_restore::source::{Source, SourceFault, Views, views};
+use headwater_restore::source::{Source, Views, views};
 
 /// The request's selection of names.
 pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
@@ -27,12 +27,12 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         views,
         unreadable,
         lost,
-    } = views(source).await.map_err(source_refusal)?;
+    } = views(source).await?;
     let collections = source.collections();
     for (db, fault) in lost {
         let names: Vec<_> = collections.iter().map(|one| one.namespace.clone()).collect();
         if selection.may_include_views_of(&db, &names) {
-            return Err(source_refusal(fault));
+            return Err(fault.into());
         }
     }
     let chosen = choose(collections, views, &selection);
@@ -40,7 +40,7 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
     chosen
         .remarks
         .extend(unreadable.into_iter().map(|view| format!("left out: {view}")));
-    accounts::name(source, &mut chosen).await.map_err(source_refusal)?;
+    accounts::name(source, &mut chosen).await?;
     if request.to == Destination::Archive {
         chosen = expressible(chosen);
     }
@@ -54,13 +54,4 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
 pub(super) async fn extent(outline: &dyn Source, request: &RestoreRequest) -> Result<Extent, Refusal> {
     let chosen = chosen(outline, request).await?;
     Ok(Extent::Only(chosen.items.iter().filter_map(Item::uuid).collect()))
-}
-
-pub(super) fn source_refusal(fault: SourceFault) -> Refusal {
-    let kind = match fault {
-        SourceFault::Away(_) => RefusalKind::Unavailable,
-        SourceFault::Lost { .. } => RefusalKind::NotRestorable,
-        _ => RefusalKind::Internal,
-    };
-    Refusal::new(kind, fault.to_string())
 }

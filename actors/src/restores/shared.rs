@@ -1,5 +1,6 @@
 //! The instants at which several replica sets can be restored.
 
+use headwater_model::Ts;
 use headwater_protocol::admin::Range;
 
 /// The ranges that are in both lists, oldest first.
@@ -14,6 +15,19 @@ pub fn shared(some: &[Range], others: &[Range]) -> Vec<Range> {
         .collect();
     both.sort_by_key(|range| range.from);
     both
+}
+
+/// Joins ranges between which no position lies; oldest first.
+pub fn joined(mut ranges: Vec<Range>) -> Vec<Range> {
+    ranges.sort_by_key(|range| range.from);
+    ranges.dedup_by(|next, kept| {
+        let touches = Ts::from(next.from).0 <= Ts::from(kept.to).0.saturating_add(1);
+        if touches {
+            kept.to = kept.to.max(next.to);
+        }
+        touches
+    });
+    ranges
 }
 
 #[cfg(test)]

@@ -6,123 +6,35 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_cluster::sharding::Role;
-use headwater_cluster::{Restore, State};
+use async_trait::async_trait;
+use headwater_cluster::Restore;
+use headwater_model::Ts;
 use headwater_model::ids::CONFIG_SHARD;
-use headwater_model::{DeploymentName, ReplicaSetId, Ts};
-use headwater_protocol::admin::{At, Destination, Range, RestorePlanView, RestoreRequest};
+use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::expiry::expiring;
 use headwater_restore::materialize::Extent;
-use headwater_restore::naming::{Chosen, Kind};
-use headwater_restore::plan::{Plan, restorable};
+use headwater_restore::naming::{Chosen, Item, Kind};
+use headwater_restore::plan::Plan;
 use headwater_restore::rebuild::OldCluster;
-use headwater_restore::routing::{Merged, Owned, Routing};
+use headwater_restore::routing::catalog::Catalog;
+use headwater_restore::routing::{Merged, Owned, Repeats, Routing};
 use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
 use headwater_store::blocks::Blocks;
+use parking_lot::Mutex;
 
+use super::catalog::{Instant, Need, Opener, doubts, reject_incomplete, resolve};
 use super::damage::{as_requested, left_out};
-use super::inventory::inventory;
+use super::eras::cluster_time;
 use super::materialize::materialize;
+use super::members::{Members, refused};
 use super::outlines::outline;
-use super::plan::{base_name, differed, namespaces, oplog_of, plan_at, plan_kept_at, shown};
+use super::plan::{base_name, differed, namespaces, oplog_of, plan_kept_at, shown};
 use super::request::{chosen, extent, selection};
-use super::shared::shared;
 use super::target::{RestoreTarget, refuse_stray_database};
 use crate::base::outlines::Outline;
 use crate::replica_set::ReplicaSetContext;
-
-/// The replica sets of a cluster, opened for reading.
-pub struct Members {
-    /// The config servers.
-    pub config: Arc<ReplicaSetContext>,
-    /// The shards by name, including former ones.
-    pub shards: BTreeMap<String, Arc<ReplicaSetContext>>,
-    /// The names of the shards that are in the cluster now.
-    pub present: Vec<String>,
-}
-
-/// The ids of a cluster's replica sets, by name.
-pub struct Names {
-    config: ReplicaSetId,
-    /// The shards by name, and whether each is in the cluster now.
-    shards: BTreeMap<String, (ReplicaSetId, bool)>,
-}
-
-impl Names {
-    /// The members of a deployment; `None` if it is no sharded cluster.
-    pub fn of(state: &State, name: &DeploymentName) -> Option<Names> {
-        let sharding = state.deployments.get(name)?.sharding.as_ref()?;
-        let (mut config, mut shards) = (None, BTreeMap::new());
-        for (set, member) in &sharding.members {
-            let id = ReplicaSetId::new(name.clone(), set).ok()?;
-            match &member.role {
-                Role::ConfigServers => config = Some(id),
-                Role::Shard(shard) => _ = shards.insert(shard.clone(), (id, !member.removed)),
-            }
-        }
-        let config = config?;
-        Some(Names { config, shards })
-    }
-
-    /// The members that have a backup.
-    pub fn stored(&self, state: &State) -> Vec<ReplicaSetId> {
-        let shards = self.shards.values().map(|(id, _)| id);
-        let all = [&self.config].into_iter().chain(shards);
-        all.filter(|id| state.replica_sets.contains_key(*id)).cloned().collect()
-    }
-
-    /// The members; `opened` has those that can be read.
-    pub fn members(self, mut opened: BTreeMap<ReplicaSetId, Arc<ReplicaSetContext>>) -> Result<Members, Refusal> {
-        let config = opened.remove(&self.config);
-        let config = config.ok_or_else(|| refused(format!("there is no backup of {} yet", self.config)))?;
-        let shards = self.shards.iter();
-        let present = shards.clone().filter(|(_, (_, present))| *present);
-        Ok(Members {
-            config,
-            present: present.map(|(shard, _)| shard.clone()).collect(),
-            shards: shards
-                .filter_map(|(shard, (id, _))| Some((shard.clone(), opened.remove(id)?)))
-                .collect(),
-        })
-    }
-}
-
-impl Members {
-    /// Opens the members for reading, whichever node owns them.
-    async fn open(anchor: &ReplicaSetContext) -> Result<Members, Refusal> {
-        let (ctx, name) = (&anchor.ctx, anchor.id.deployment());
-        let state = ctx.control.state();
-        let names = Names::of(&state, name).ok_or_else(|| refused(format!("{name} is not a sharded cluster")))?;
-        let mut opened = BTreeMap::new();
-        for id in names.stored(&state) {
-            let set = ReplicaSetContext::open_to_read(ctx.clone(), id.clone()).await?;
-            opened.insert(id, set);
-        }
-        names.members(opened)
-    }
-
-    pub(super) fn shard(&self, name: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
-        if name == CONFIG_SHARD {
-            return Ok(&self.config);
-        }
-        self.shards.get(name).ok_or_else(|| {
-            refused(format!(
-                "shard {name} was in the cluster then, and there is no backup of it; choose an instant from `headwater timeline`"
-            ))
-        })
-    }
-
-    fn present(&self) -> Result<Vec<&Arc<ReplicaSetContext>>, Refusal> {
-        let shards: Result<Vec<_>, _> = self.present.iter().map(|shard| self.shard(shard)).collect();
-        Ok([&self.config].into_iter().chain(shards?).collect())
-    }
-}
-
-fn refused(message: String) -> Refusal {
-    Refusal::new(RefusalKind::NotRestorable, message)
-}
 
 /// A plan for every member, and what users see of it.
 pub struct Planned {
@@ -136,52 +48,84 @@ pub struct Planned {
     pub outline: RestoreTarget,
 }
 
+/// Opens the outlines of the members.
+struct Planner<'a> {
+    request: &'a RestoreRequest,
+    skipped: Skipped,
+    /// The outlines by shard, that of the config servers first.
+    opened: Mutex<Vec<(String, Outline)>>,
+}
+
+#[async_trait]
+impl Opener for Planner<'_> {
+    type Data = dyn Source;
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<dyn Source>, Refusal> {
+        let outline = outline(set, plan).await?;
+        let source = outline.source.clone();
+        let (shard, source) = match need {
+            Need::Config => ("", source),
+            Need::Shard(shard, _) | Need::Earlier(shard, _) => {
+                (shard, as_requested(source, shard, self.request, &self.skipped))
+            }
+        };
+        if shard != CONFIG_SHARD {
+            self.opened.lock().push((shard.to_owned(), outline));
+        }
+        Ok(source)
+    }
+}
+
 /// Plans a restore of every member that the cluster had at one cluster time.
 pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned, Refusal> {
     selection(request)?;
     check(request)?;
+    let planner = Planner {
+        request,
+        skipped: Skipped::default(),
+        opened: Mutex::default(),
+    };
     let at = cluster_time(members, &request.at).await?;
-    let config_plan = plan_at(&members.config, &at).await?;
-    let config = outline(&members.config, &config_plan).await?;
-    let routing = Arc::new(routing(&*config.source).await?);
+    let Instant { mut catalog, at, plans } = resolve(members, &at, &planner).await?;
+    let (skipped, outlines) = (planner.skipped, planner.opened.into_inner());
     if let Destination::Cluster(targets) = &request.to {
-        check_targets(&routing, members.config.id.set(), targets)?;
+        check_targets(&catalog.routing, members.config.id.set(), targets)?;
     }
-    let mut plans = vec![(members.config.clone(), config_plan)];
-    let (mut owned, mut lost, skipped) = (Vec::new(), vec![("", config.lost.clone())], Skipped::default());
-    for shard in routing.shards().keys() {
-        let source = if shard == CONFIG_SHARD {
-            config.source.clone()
-        } else {
-            let set = members.shard(shard)?;
-            let plan = plan_at(set, &at).await?;
-            let outline = outline(set, &plan).await?;
-            plans.push((set.clone(), plan));
-            lost.push((shard, outline.lost));
-            outline.source
-        };
-        owned.push(Owned::new(
-            shard,
-            as_requested(source, shard, request, &skipped),
-            routing.clone(),
-        ));
-    }
-    let merged = Merged::new(as_requested(config.source, "", request, &skipped), owned);
+    let doubts = doubts(members, &request.at, &catalog);
+    // The routing tables are read by now, where a loss is an error.
+    catalog.config = as_requested(catalog.config, "", request, &skipped);
+    let merged = Merged::new(catalog, Repeats::Unnoticed);
     let chosen = chosen(&merged, request).await?;
+    let needed = chosen.items.iter().filter_map(Item::uuid);
+    let needed: Vec<_> = needed.filter_map(|uuid| merged.collection(uuid)).collect();
+    let incomplete = needed.iter().copied().find(|one| one.incomplete.is_some());
+    reject_incomplete(members, &plans, incomplete).await?;
     refuse_stray_database(request, &chosen)?;
     let mut view = view(members, request, &plans, &chosen).await?;
-    let lost = lost.iter().map(|(shard, ranges)| (*shard, &ranges[..]));
+    let lost = outlines.iter().map(|(shard, outline)| (&**shard, &outline.lost[..]));
     view.lost = left_out(lost, &chosen, request, &skipped)?;
-    if let [only] = &chosen.items[..]
+    view.remarks.splice(..0, doubts);
+    if !matches!(request.to, Destination::Cluster(_)) {
+        view.remarks.extend(needed.iter().flat_map(|one| one.uneven_indexes()));
+    }
+    if let ([only], [_]) = (&needed[..], &chosen.items[..])
         && !request.include.is_empty()
+        && only.definition.namespace.db != "admin"
     {
-        view.remarks
-            .extend(only.data.as_ref().and_then(|data| routing.describe(&data.namespace)));
+        view.remarks.extend(only.distribution());
     }
     let outline = RestoreTarget {
         outline: Outline {
             source: Arc::new(merged),
-            version: config.version,
+            version: outlines
+                .first()
+                .map(|(_, config)| config.version.clone())
+                .unwrap_or_default(),
             lost: Vec::new(),
         },
         chosen,
@@ -234,11 +178,6 @@ async fn view(
     })
 }
 
-async fn routing(config: &dyn Source) -> Result<Routing, Refusal> {
-    let read = Routing::read(config).await;
-    read.map_err(Refusal::internal)
-}
-
 /// Refuses a selection for a new cluster, which is always restored whole.
 fn check(request: &RestoreRequest) -> Result<(), Refusal> {
     let partial = !(request.include.is_empty() && request.exclude.is_empty() && request.rename.is_empty());
@@ -284,44 +223,62 @@ fn check_targets(routing: &Routing, config: &str, targets: &BTreeMap<String, Str
     Err(Refusal::new(RefusalKind::Invalid, message))
 }
 
-/// Translates an instant into the one snapshot or cluster time that all members are restored to.
-pub(super) async fn cluster_time(members: &Members, at: &At) -> Result<At, Refusal> {
-    match at {
-        At::Snapshot(_) | At::Position(_) => Ok(at.clone()),
-        At::WallClock(_) => {
-            let mut last = Ts::ZERO;
-            for set in members.present()? {
-                last = last.max(plan_at(set, at).await?.until);
+/// A cluster at one cluster time.
+pub struct Opened {
+    catalog: Catalog<dyn Source>,
+    version: String,
+}
+
+/// Builds the members from the images that are kept for a restore.
+struct Builder<'a> {
+    request: &'a RestoreRequest,
+    restore: &'a Restore,
+    scratch: Arc<dyn Blocks>,
+    skipped: &'a Skipped,
+    extent: Extent,
+    /// That of the config servers.
+    version: Mutex<String>,
+}
+
+#[async_trait]
+impl Opener for Builder<'_> {
+    type Data = dyn Source;
+
+    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+        plan_kept_at(set, at, self.restore).await
+    }
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<dyn Source>, Refusal> {
+        let built = |extent| materialize(set, plan, self.scratch.clone(), extent);
+        let (shard, extent) = match (need, &self.extent) {
+            // If the config servers are a shard too, they are built again as one.
+            (Need::Config, _) => {
+                let config = built(Extent::outline()).await?;
+                *self.version.lock() = config.source_version().to_owned();
+                return Ok(Arc::new(config));
             }
-            Ok(At::Position(last.into()))
-        }
-        At::Latest => {
-            let mut common: Option<Vec<Range>> = None;
-            for set in members.present()? {
-                let (bases, ranges, _) = inventory(set).await?;
-                let own = restorable(&bases, &ranges).into_iter().map(|range| Range {
-                    from: range.from.into(),
-                    to: range.to.into(),
-                });
-                let own: Vec<Range> = own.collect();
-                common = Some(common.map_or(own.clone(), |common| shared(&common, &own)));
-            }
-            let latest = common.unwrap_or_default().into_iter().map(|range| range.to).max();
-            latest.map(At::Position).ok_or_else(|| {
-                refused(
-                    "there is no instant yet at which every member can be restored: wait for the first checkpoint"
-                        .to_owned(),
-                )
-            })
-        }
+            (Need::Shard(shard, _), extent) => (shard, extent.clone()),
+            (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, Extent::Only(uuids & wanted)),
+            (Need::Earlier(shard, uuids), _) => (shard, Extent::Only(uuids.clone())),
+        };
+        let source = Arc::new(built(extent).await?);
+        Ok(as_requested(source, shard, self.request, self.skipped))
     }
 }
 
-/// A cluster at one cluster time.
-pub struct Opened {
-    config: Arc<dyn Source>,
-    shards: Vec<Owned>,
-    version: String,
+impl Builder<'_> {
+    async fn build(&self, members: &Members) -> Result<Opened, Refusal> {
+        let mut catalog = resolve(members, &self.request.at, self).await?.catalog;
+        // The routing tables are read by now, where a loss is an error.
+        catalog.config = as_requested(catalog.config, "", self.request, self.skipped);
+        let version = self.version.lock().clone();
+        Ok(Opened { catalog, version })
+    }
 }
 
 /// Opens the data of a restore in the control state. `anchor` is the replica set to which the restore belongs.
@@ -333,56 +290,41 @@ pub async fn open(
     skipped: &Skipped,
 ) -> Result<Opened, Refusal> {
     let members = Members::open(anchor).await?;
-    if selection(request)?.is_everything() {
-        return open_part(&members, request, restore, (&scratch, skipped), Extent::Everything).await;
+    let mut builder = Builder {
+        request,
+        restore,
+        scratch,
+        skipped,
+        extent: Extent::Everything,
+        version: Mutex::default(),
+    };
+    if !selection(request)?.is_everything() {
+        builder.extent = Extent::outline();
+        let (outline, _) = builder.build(&members).await?.merged(Repeats::Unnoticed);
+        builder.extent = extent(&*outline, request).await?;
     }
-    let outline = open_part(&members, request, restore, (&scratch, skipped), Extent::outline()).await?;
-    let extent = extent(&*outline.merged().0, request).await?;
-    open_part(&members, request, restore, (&scratch, skipped), extent).await
-}
-
-async fn open_part(
-    members: &Members,
-    request: &RestoreRequest,
-    restore: &Restore,
-    (scratch, skipped): (&Arc<dyn Blocks>, &Skipped),
-    extent: Extent,
-) -> Result<Opened, Refusal> {
-    let at = &request.at;
-    let plan = plan_kept_at(&members.config, at, restore).await?;
-    // Of the config servers only definitions are needed here. If they are a shard too, they are read again as one.
-    let config = materialize(&members.config, &plan, scratch.clone(), Extent::outline()).await?;
-    let version = config.source_version().to_owned();
-    let routing = Arc::new(routing(&config).await?);
-    let mut shards = Vec::new();
-    for shard in routing.shards().keys() {
-        let set = members.shard(shard)?;
-        let plan = plan_kept_at(set, at, restore).await?;
-        let source = materialize(set, &plan, scratch.clone(), extent.clone()).await?;
-        let source = as_requested(Arc::new(source), shard, request, skipped);
-        shards.push(Owned::new(shard, source, routing.clone()));
-    }
-    Ok(Opened {
-        // The routing tables were read above, where a loss is an error.
-        config: as_requested(Arc::new(config), "", request, skipped),
-        shards,
-        version,
-    })
+    builder.build(&members).await
 }
 
 impl Opened {
     /// The cluster as its routers would show it, and the version of its servers.
-    pub fn merged(self) -> (Arc<dyn Source>, String) {
-        (Arc::new(Merged::new(self.config, self.shards)), self.version)
+    pub fn merged(self, repeats: Repeats) -> (Arc<dyn Source>, String) {
+        (Arc::new(Merged::new(self.catalog, repeats)), self.version)
     }
 
     /// The cluster member by member, to rebuild it as a new one.
     pub async fn into_old_cluster(self, request: &RestoreRequest) -> Result<(OldCluster, String), Refusal> {
-        let mut config_chosen = chosen(&*self.config, request).await?;
+        for (name, resolved) in &self.catalog.collections {
+            // The plan has checked that, unless a daemon of an earlier release made it.
+            if let Some(why) = &resolved.incomplete {
+                return Err(refused(format!("{name} is incomplete: {why}")));
+            }
+        }
+        let mut config_chosen = chosen(&*self.catalog.config, request).await?;
         let is_account = |kind: &Kind| matches!(kind, Kind::Users | Kind::Roles | Kind::AuthSchema);
         config_chosen.items.retain(|item| is_account(&item.kind));
         let mut shards = Vec::new();
-        for shard in self.shards {
+        for shard in Owned::all(&self.catalog) {
             let mut chosen = chosen(&shard, request).await?;
             if shard.shard() == CONFIG_SHARD {
                 // Its accounts are those of the config servers.
@@ -391,7 +333,7 @@ impl Opened {
             shards.push((shard, chosen));
         }
         let old = OldCluster {
-            config: self.config,
+            catalog: self.catalog,
             config_chosen,
             shards,
         };

@@ -1,25 +1,28 @@
-//! Finds operations that are in progress in a sharded cluster at the time of a checkpoint. While one runs, the data of the
-//! members may not fit together, because they carry it out one after the other. The images of config servers and shards
-//! show them:
+//! Finds what keeps a checkpoint from standing by itself, in the images of its members.
 //!
 //! | collection | where | what counts |
 //! |---|---|---|
-//! | `config.reshardingOperations` | config servers | every one: the data move to another collection |
-//! | `config.system.sharding_ddl_coordinators` | primary shard | renames, drops, moves of a primary shard |
+//! | `config.system.sharding_ddl_coordinators` | primary shard | every operation that needs a history, since a snapshot outlives its oplog |
+//! | `config.shards` | config servers | a shard that is no member of the checkpoint |
 //!
-//! Migrations of chunks (`config.migrations`) do not count: they are ordered by cluster time, and the metadata of the
-//! chunks says which documents belong to a shard.
+//! Migrations of chunks and reshardings do not count: the routing tables of the same instant say which documents belong to a
+//! shard.
 
 use bson::Document;
 use headwater_head::Head;
-use headwater_model::{Namespace, limits};
+use headwater_model::limits;
+use headwater_restore::routing::operations::{COORDINATORS, Operation};
 
 use crate::base::worker::Fault;
 
-/// Describes the operations in progress, read from a head at the checkpoint time.
-pub async fn read(head: &Head) -> Result<Vec<String>, Fault> {
+/// Describes what is in progress, read from a head at the checkpoint time. `members` names the checkpoint's replica sets.
+pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, Fault> {
     let mut operations = Vec::new();
-    for collection in head.collections().filter(|c| reports_ddl(c.namespace())) {
+    for collection in head.collections() {
+        let name = collection.namespace();
+        if name.db != "config" || ![COORDINATORS, SHARDS].contains(&name.coll.as_str()) {
+            continue;
+        }
         let mut scan = head.scan(collection.uuid(), None)?;
         loop {
             let batch = scan.next_batch().await?;
@@ -29,39 +32,23 @@ pub async fn read(head: &Head) -> Result<Vec<String>, Fault> {
             for (_, document, _) in batch {
                 let document: Document =
                     bson::deserialize_from_slice(&document).map_err(|e| Fault::Blocked(e.to_string()))?;
-                operations.extend(describe(collection.namespace(), &document));
+                operations.extend(describe(&name.coll, &document, members));
             }
         }
     }
     Ok(operations)
 }
 
-const RESHARDINGS: &str = "reshardingOperations";
-const COORDINATORS: &str = "system.sharding_ddl_coordinators";
+const SHARDS: &str = "shards";
 
-fn reports_ddl(namespace: &Namespace) -> bool {
-    namespace.db == "config" && [RESHARDINGS, COORDINATORS].contains(&namespace.coll.as_str())
-}
-
-/// Describes the operation that a document stands for; `None` if it does no harm.
-fn describe(namespace: &Namespace, document: &Document) -> Option<String> {
-    if namespace.coll == RESHARDINGS {
-        let ns = document.get_str("ns").unwrap_or("a collection");
-        let state = document.get_str("state").unwrap_or("begun");
-        return Some(format!("resharding of {ns} ({state})"));
+/// Describes what a document stands for; `None` if it does no harm.
+fn describe(collection: &str, document: &Document, members: &[&str]) -> Option<String> {
+    if collection == SHARDS {
+        let set = document.get_str("host").ok()?.split('/').next()?;
+        return (!members.contains(&set)).then(|| format!("addition of the shard {set}"));
     }
-    let id = document.get_document("_id").ok()?;
-    let ns = id.get_str("namespace").unwrap_or("a database");
-    // Newer versions of an operation have a suffix such as `_V2`.
-    let operation = id.get_str("operationType").ok()?;
-    let what = match operation.split('_').next()? {
-        "renameCollection" => "rename",
-        "dropCollection" | "dropDatabase" => "drop",
-        "movePrimary" => "move of the primary shard",
-        "reshardCollection" => "resharding",
-        _ => return None,
-    };
-    Some(format!("{what} of {ns}"))
+    let operation = Operation::of(document).filter(Operation::needs_history)?;
+    Some(operation.to_string())
 }
 
 #[cfg(test)]
@@ -71,40 +58,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reshardings_renames_drops_and_moves_of_primaries_count() {
+    fn renames_drops_unknown_operations_and_new_shards_count() {
         let coordinator = |operation: &str| doc! { "_id": { "namespace": "d.c", "operationType": operation } };
         for (collection, document, want) in [
-            (
-                RESHARDINGS,
-                doc! { "_id": 1, "ns": "d.c", "state": "cloning" },
-                Some("resharding of d.c (cloning)"),
-            ),
             (COORDINATORS, coordinator("renameCollection"), Some("rename of d.c")),
-            (COORDINATORS, coordinator("dropCollection"), Some("drop of d.c")),
-            (
-                COORDINATORS,
-                coordinator("movePrimary"),
-                Some("move of the primary shard of d.c"),
-            ),
-            (
-                COORDINATORS,
-                coordinator("reshardCollection_V3"),
-                Some("resharding of d.c"),
-            ),
+            (COORDINATORS, coordinator("dropCollection_V2"), Some("drop of d.c")),
+            (COORDINATORS, coordinator("ofTheFuture"), Some("ofTheFuture of d.c")),
+            (COORDINATORS, doc! { "_id": 1 }, Some("operation of the cluster")),
+            (COORDINATORS, coordinator("movePrimary"), None),
+            (COORDINATORS, coordinator("reshardCollection_V3"), None),
             (COORDINATORS, coordinator("createCollection_V2"), None),
             (COORDINATORS, coordinator("collMod_V3"), None),
-            (COORDINATORS, doc! { "_id": 1 }, None),
+            (SHARDS, doc! { "_id": "a", "host": "sh0/h:1" }, None),
+            (
+                SHARDS,
+                doc! { "_id": "b", "host": "sh1/h:2" },
+                Some("addition of the shard sh1"),
+            ),
         ] {
-            let namespace = Namespace::new("config", collection);
-            assert_eq!(describe(&namespace, &document).as_deref(), want, "{document}");
-        }
-        for (name, expected) in [
-            ("config.reshardingOperations", true),
-            ("config.system.sharding_ddl_coordinators", true),
-            ("config.migrations", false),
-            ("shop.reshardingOperations", false),
-        ] {
-            assert_eq!(reports_ddl(&Namespace::parse(name).unwrap()), expected, "{name}");
+            assert_eq!(describe(collection, &document, &["sh0"]).as_deref(), want, "{document}");
         }
     }
 }

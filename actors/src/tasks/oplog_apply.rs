@@ -135,7 +135,7 @@ impl OplogApplyWork {
         attempt: u32,
         at: Ts,
     ) -> Result<Option<NextStep>, Fault> {
-        let (_, record) = self.set.record()?;
+        let (state, record) = self.set.record()?;
         let applied = self.head.head.applied();
         if applied.ts > at {
             let why = format!(
@@ -159,6 +159,12 @@ impl OplogApplyWork {
         };
         self.head.head.commit_early(&commits)?;
         let written = self.head.image(record.consistent_from).await?;
+        let open = checkpoints::open_of(&state, self.set.id.deployment());
+        let members: Vec<&str> = open
+            .iter()
+            .flat_map(|(_, open)| open.members.keys())
+            .map(String::as_str)
+            .collect();
         let command = Command::ReportCheckpointImage {
             set: self.set.id.clone(),
             id: id.clone(),
@@ -167,7 +173,7 @@ impl OplogApplyWork {
             image: MemberImage {
                 image: written.image.clone(),
                 stored_bytes: written.stored_bytes,
-                under_way: ddl_in_progress::read(&self.head.head).await?,
+                under_way: ddl_in_progress::read(&self.head.head, &members).await?,
                 completed_ms: self.set.ctx.host.clock.now_ms(),
             },
         };

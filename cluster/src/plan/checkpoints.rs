@@ -80,7 +80,7 @@ fn next_step(
     }
 }
 
-/// The pause before an attempt. It doubles: most operations end soon, but a resharding takes minutes, and every attempt
+/// The pause before an attempt. It doubles: most operations end soon, but a rename may wait a minute for a lock, and every attempt
 /// writes images.
 fn retry_delay_ms(attempt: u32) -> i64 {
     let doubled = limits::CHECKPOINT_REST_MS.checked_shl(attempt.saturating_sub(1).min(16));

@@ -64,9 +64,9 @@ impl fmt::Display for LostRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: the documents with _id ", self.namespace)?;
         if let Some(after) = &self.after {
-            write!(f, "above {} and ", shown(after))?;
+            write!(f, "above {} and ", shown_id(after))?;
         }
-        write!(f, "up to {}", shown(&self.until))
+        write!(f, "up to {}", shown_id(&self.until))
     }
 }
 
@@ -76,7 +76,7 @@ pub fn id_of(key: &DocumentKey) -> Option<Bytes> {
 }
 
 /// An `_id` in Extended JSON. A key does not keep the type of a number.
-fn shown(key: &DocumentKey) -> String {
+pub fn shown_id(key: &DocumentKey) -> String {
     let id = id_of(key).and_then(|id| bson::deserialize_from_slice::<bson::Document>(&id).ok());
     let text = match id.and_then(|mut id| id.remove("_id")) {
         Some(bson::Bson::Double(number)) if number.is_finite() => number.to_string(),

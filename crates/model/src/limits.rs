@@ -271,6 +271,14 @@ pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
 pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;
+/// Changes of a member's catalog that are read between two of its images; each takes about 200 bytes of memory.
+pub const CATALOG_STEPS_MAX: usize = 1_000_000;
+/// How far back the begin of a rename or a drop is looked for, in seconds. It waits for locks only, so it is stuck by then.
+pub const CATALOG_HISTORY_S: u32 = 6 * 3600;
+/// How far after an incomplete instant a whole one is looked for, in seconds. The user waits while that oplog is read.
+pub const WHOLE_INSTANT_SEARCH_S: u32 = 900;
+/// The instants that this search tries in each direction. A rename has about so many steps on four shards.
+pub const WHOLE_INSTANT_TRIES: usize = 12;
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Restores that are kept in the control state, running ones included.
@@ -337,7 +345,7 @@ pub const KEYS_MAX: usize = 4096;
 /// Deployments to which one API key can be limited.
 pub const KEY_SCOPE_MAX: usize = 64;
 
-/// Attempts to create a checkpoint while an operation such as a resharding is running at its time. The last attempt is
+/// Attempts to create a checkpoint while an operation such as a rename is running at its time. The last attempt is
 /// used anyway, and marked.
 pub const CHECKPOINT_ATTEMPTS: u32 = 12;
 /// The pause after the first attempt, in milliseconds; each pause is twice as long as the one before…

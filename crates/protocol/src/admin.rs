@@ -468,6 +468,8 @@ pub struct Rename {
 
 /// Part of the message with status 422 that refuses an instant at which transactions over several shards were prepared.
 pub const UNDECIDED: &str = "not decided in the oplog stored";
+/// The words in `left_out` for documents that share their `_id` with one on another shard.
+pub const REPEATED_ID: &str = "whose _id another shard has too";
 
 /// What a restore does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -582,7 +584,7 @@ pub struct RestoreView {
     #[serde(default)]
     #[serde(rename = "notes")]
     pub remarks: Vec<String>,
-    /// What the target refused, each with the reason, for people. Everything else was restored.
+    /// What the target refused or could not be restored, each with the reason, for people. Everything else was restored.
     #[serde(default)]
     pub left_out: Vec<String>,
     /// The number of the restore that must end before this one begins: restores of one replica set run one after the

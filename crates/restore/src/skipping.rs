@@ -1,4 +1,4 @@
-//! A source that goes on behind lost ranges, and lists them.
+//! What a restore finds only while it reads, and a source that goes on behind lost ranges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,15 +6,23 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_head::LostRange;
-use headwater_model::CollectionUuid;
+use headwater_model::{CollectionUuid, Namespace};
 use parking_lot::Mutex;
 
 use crate::naming::Selection;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 
-/// The ranges that a restore leaves out, by shard; a replica set has the empty name. Clones share them.
+/// What a restore leaves out, and what it warns of. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Skipped(Arc<Mutex<BTreeMap<String, Vec<LostRange>>>>);
+pub struct Skipped(Arc<Mutex<Found>>);
+
+#[derive(Debug, Default)]
+struct Found {
+    /// The lost ranges by shard; a replica set has the empty name.
+    ranges: BTreeMap<String, Vec<LostRange>>,
+    left_out: BTreeMap<Namespace, String>,
+    warnings: BTreeMap<Namespace, String>,
+}
 
 impl Skipped {
     /// The source of one replica set, without the ranges that it has lost. The views of every database are read, so a loss
@@ -35,12 +43,27 @@ impl Skipped {
     /// Adds a range.
     pub fn add(&self, shard: &str, range: LostRange) {
         let mut all = self.0.lock();
-        let ranges = all.entry(shard.to_owned()).or_default();
+        let ranges = all.ranges.entry(shard.to_owned()).or_default();
         ranges.push(range);
         *ranges = LostRange::joined(std::mem::take(ranges));
     }
 
-    /// The ranges, for people.
+    /// Lists other documents of a collection as left out, unless some are listed already.
+    pub(crate) fn leave_out_once(&self, name: &Namespace, line: impl FnOnce() -> String) {
+        self.0.lock().left_out.entry(name.clone()).or_insert_with(line);
+    }
+
+    /// Adds a warning about a collection, unless it has one.
+    pub(crate) fn warn_once(&self, name: &Namespace, line: impl FnOnce() -> String) {
+        self.0.lock().warnings.entry(name.clone()).or_insert_with(line);
+    }
+
+    /// The warnings, for people.
+    pub fn warnings(&self) -> Vec<String> {
+        self.0.lock().warnings.values().cloned().collect()
+    }
+
+    /// What is left out, for people.
     pub fn lines(&self) -> Vec<String> {
         let line = |shard: &str, range: &LostRange| match shard {
             "" => format!("{range} are lost"),
@@ -48,9 +71,10 @@ impl Skipped {
         };
         let all = self.0.lock();
         let lines = all
+            .ranges
             .iter()
             .flat_map(|(shard, ranges)| ranges.iter().map(|range| line(shard, range)));
-        lines.collect()
+        lines.chain(all.left_out.values().cloned()).collect()
     }
 }
 

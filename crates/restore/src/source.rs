@@ -5,6 +5,7 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace};
+use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::definitions;
 
@@ -118,6 +119,17 @@ pub enum SourceFault {
     /// The store or the head failed.
     #[error("the backup cannot be read: {0}")]
     Backup(String),
+}
+
+impl From<SourceFault> for Refusal {
+    fn from(fault: SourceFault) -> Refusal {
+        let kind = match fault {
+            SourceFault::Away(_) => RefusalKind::Unavailable,
+            SourceFault::Lost { .. } => RefusalKind::NotRestorable,
+            _ => RefusalKind::Internal,
+        };
+        Refusal::new(kind, fault.to_string())
+    }
 }
 
 /// Reads the documents of one collection in batches.

@@ -15,6 +15,7 @@ use headwater_store::backend::memory::MemoryObjects;
 
 use super::*;
 use crate::base::context::NodeContext;
+use crate::base::eras::Eras;
 use crate::base::outlines::Outlines;
 use crate::base::settings::Tuning;
 
@@ -52,6 +53,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
         objects: Arc::new(MemoryObjects::new()),
         node,
         outlines: Outlines::default(),
+        eras: Eras::default(),
         readers: Default::default(),
         tuning: Tuning::default(),
     };

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_model::{Namespace, Ts};
+use async_trait::async_trait;
+use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -16,20 +17,24 @@ use headwater_restore::past::dataset::Dataset;
 use headwater_restore::past::meter::Meter;
 use headwater_restore::past::{Lines, Resumable};
 use headwater_restore::plan::{Base, Plan};
-use headwater_restore::routing::Routing;
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
 use super::recent::Recent;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
+use crate::restores::catalog::{Instant, Need, Opener, doubts, reject_incomplete, resolve};
+use crate::restores::eras::cluster_time;
 use crate::restores::inventory::image_ref;
 use crate::restores::materialize::materialize_from;
+use crate::restores::members::Members;
 use crate::restores::plan::{differed, oplog_of, plan_at};
-use crate::restores::whole::{Members, cluster_time};
 
 /// The keys of the documents that a request reads.
 pub type Keys = BTreeSet<DocumentKey>;
+
+/// Collections that are read whatever their names.
+pub(super) type Uuids = BTreeSet<CollectionUuid>;
 
 /// What a request reads.
 pub enum Subject {
@@ -66,7 +71,7 @@ impl Subject {
     pub(super) fn sets(&self) -> Vec<&Arc<ReplicaSetContext>> {
         let mut sets = vec![self.anchor()];
         if let Subject::Cluster(members) = self {
-            sets.extend(members.shards.values().filter(|shard| shard.id != members.config.id));
+            sets.extend(members.sets.values().filter(|shard| shard.id != members.config.id));
         }
         sets
     }
@@ -120,19 +125,21 @@ impl Reading {
             Subject::Set(set) => return self.open_set(set, at, names, keys).await,
             Subject::Cluster(members) => members,
         };
-        let at = cluster_time(members, at).await?;
-        let plan = plan_at(&members.config, &at).await?;
-        let config = self.recall(&members.config, &plan, &Namespaces::Nothing, None).await?;
-        let routing = Routing::read(&config).await.map_err(Refusal::internal)?;
-        let (mut shards, mut doubts) = (Vec::new(), Vec::from_iter(differed(&members.config, &plan)));
-        for shard in routing.shards().keys() {
-            let set = members.shard(shard)?;
-            let plan = plan_at(set, &at).await?;
-            doubts.extend(differed(set, &plan));
-            shards.push((shard.clone(), self.recall(set, &plan, names, keys).await?));
-        }
-        let mut dataset = Dataset::of_cluster(plan.until, config, &routing, shards);
-        dataset.doubts = doubts;
+        let time = cluster_time(members, at).await?;
+        let reader = Reader {
+            reading: self,
+            names,
+            keys,
+        };
+        let Instant { catalog, plans, .. } = resolve(members, &time, &reader).await?;
+        let mut incomplete = catalog.collections.iter().filter(|(_, one)| one.incomplete.is_some());
+        let needed = incomplete.find_map(|(name, one)| names.contains(name).then_some(one));
+        reject_incomplete(members, &plans, needed).await?;
+        let until = plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until);
+        let remarks = doubts(members, at, &catalog);
+        let mut dataset = Dataset::of_cluster(until, catalog);
+        dataset.remarks = remarks;
+        dataset.doubts = plans.iter().filter_map(|(set, plan)| differed(set, plan)).collect();
         Ok(dataset)
     }
 
@@ -179,7 +186,8 @@ impl Reading {
         keys: Option<&Keys>,
     ) -> Result<Dataset, Refusal> {
         let plan = plan_at(set, at).await?;
-        let mut dataset = Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, keys).await?);
+        let mut dataset =
+            Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, Uuids::new(), keys).await?);
         dataset.doubts.extend(differed(set, &plan));
         Ok(dataset)
     }
@@ -190,9 +198,10 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         names: &Namespaces,
+        uuids: Uuids,
         keys: Option<&Keys>,
     ) -> Result<PointInTimeData, Refusal> {
-        let key = (set.id.clone(), plan.clone(), names.clone());
+        let key = (set.id.clone(), plan.clone(), names.clone(), uuids.clone());
         if let Some(data) = self
             .recent
             .get(&key)
@@ -204,35 +213,36 @@ impl Reading {
             return self.materialize_keys(set, plan, keys).await;
         }
         let recorder = Recorder::new(self.scratch.clone());
-        let data = self.materialize(set, plan, names, recorder.clone()).await?;
+        let data = self.materialize(set, plan, names, uuids, recorder.clone()).await?;
         if let Some(detached) = recorder.detach(&data) {
             self.recent.keep(&set.ctx.host, key, detached);
         }
         Ok(data)
     }
 
-    /// Replays the oplog for the collections with these names: once, or twice if one got its name by a rename.
+    /// Replays the oplog for the collections with these names or UUIDs: once, or twice if one got its name by a rename.
     pub(super) async fn materialize(
         &self,
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         names: &Namespaces,
+        uuids: Uuids,
         scratch: Arc<dyn Blocks>,
     ) -> Result<PointInTimeData, Refusal> {
         let (_, oplog_bytes) = oplog_of(set, plan).await?;
-        let replay = |renamed| {
-            let (extent, scratch) = (Extent::Named(names.clone(), renamed), scratch.clone());
+        let replay = |wanted| {
+            let (extent, scratch) = (Extent::Named(names.clone(), wanted), scratch.clone());
             Box::pin(async move {
                 self.meter.add(oplog_bytes).await;
                 materialize_from(set, plan, self.repository(set, plan), scratch, extent).await
             })
         };
-        let first = replay(BTreeSet::new()).await?;
+        let first = replay(uuids.clone()).await?;
         let renamed = first.without_documents(names);
         if renamed.is_empty() {
             return Ok(first);
         }
-        replay(renamed).await
+        replay(&uuids | &renamed).await
     }
 
     /// Replays only the slices that the key index names.
@@ -281,5 +291,34 @@ impl Reading {
         }
         let message = format!("an image expired while it was read: {}", refusal.message);
         Refusal::new(RefusalKind::Unavailable, message)
+    }
+}
+
+/// Opens the members of a cluster with the documents that a request reads.
+struct Reader<'a> {
+    reading: &'a Reading,
+    names: &'a Namespaces,
+    keys: Option<&'a Keys>,
+}
+
+#[async_trait]
+impl Opener for Reader<'_> {
+    type Data = PointInTimeData;
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<Self::Data>, Refusal> {
+        let (names, uuids, keys) = match need {
+            Need::Config => (&Namespaces::Nothing, Uuids::new(), None),
+            Need::Shard(_, routing) => {
+                let rows = routing.rows().filter(|(name, _)| self.names.contains(name));
+                (self.names, rows.map(|(_, uuid)| uuid).collect(), self.keys)
+            }
+            Need::Earlier(..) => (self.names, Uuids::new(), self.keys),
+        };
+        self.reading.recall(set, plan, names, uuids, keys).await.map(Arc::new)
     }
 }

@@ -15,11 +15,13 @@ use headwater_restore::past::bursts::Bursts;
 use headwater_restore::past::replay::{Follow, Interest, Replay};
 use headwater_restore::past::stretches::{Stretch, stretches};
 use headwater_restore::past::versions::Versions;
-use headwater_restore::plan::restorable;
+use headwater_restore::plan::{Restorable, restorable};
 use headwater_store::oplog_store::Selection;
 
-use super::reading::{Reading, Subject};
+use super::reading::{Reading, Subject, Uuids};
+use crate::base::eras::Era;
 use crate::replica_set::ReplicaSetContext;
+use crate::restores::eras::readable_eras;
 use crate::restores::inventory::inventory;
 use crate::restores::plan::plan_at;
 
@@ -141,7 +143,9 @@ impl Reading {
             return Ok(None);
         }
         let oplog = set.oplog_to_read(stretch.start.incarnation()).await?;
-        let with = |names: &'static Namespaces| self.materialize(set, &stretch.start, names, self.scratch.clone());
+        let with = |names: &'static Namespaces| {
+            self.materialize(set, &stretch.start, names, Uuids::new(), self.scratch.clone())
+        };
         let (start, selection) = match &interest.follow {
             Follow::Nothing => (with(&Namespaces::Nothing).await?, Selection::default()),
             Follow::Everything => (with(&Namespaces::All).await?, Selection::default()),
@@ -195,10 +199,27 @@ impl Reading {
             .into_iter()
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
             .collect();
-        for line in coverage(&window)? {
+        for line in coverage(&window, &self.eras(&window).await)? {
             out.send(line).await?;
         }
         Ok(window)
+    }
+
+    /// The eras of a cluster within a window, as far as they can be read.
+    async fn eras(&self, window: &Window<'_>) -> Vec<Era> {
+        let (Subject::Cluster(members), Some((_, of_config))) = (&self.subject, window.first()) else {
+            return Vec::new();
+        };
+        let mut all = Vec::new();
+        for stretch in of_config {
+            let range = Restorable {
+                incarnation: stretch.start.incarnation(),
+                from: stretch.start.until,
+                to: stretch.until,
+            };
+            all.extend(readable_eras(&members.config, range).await.unwrap_or_default());
+        }
+        all
     }
 
     /// An end of a search, which need not be restorable. A time gets `ordinal` as its place within the second.
@@ -213,7 +234,7 @@ impl Reading {
 }
 
 /// The lines that say where a search begins and ends, and what it cannot see in between.
-fn coverage(window: &Window<'_>) -> Result<Vec<PastLine>, Refusal> {
+fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, Refusal> {
     let all = || window.iter().flat_map(|(_, stretches)| stretches);
     let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
     let Some((from, to)) = from.zip(to) else {
@@ -231,7 +252,26 @@ fn coverage(window: &Window<'_>) -> Result<Vec<PastLine>, Refusal> {
             .last()
             .is_some_and(|last| to.seconds() - last.seconds() > IDLE_SECONDS);
         bounds.extend(is_behind.then_some(to));
-        let gaps: Vec<&[Ts]> = bounds.chunks_exact(2).filter(|gap| gap[0] < gap[1]).collect();
+        let mut gaps: Vec<[Ts; 2]> = bounds.chunks_exact(2).map(|gap| [gap[0], gap[1]]).collect();
+        // A shard lacks nothing from the time before it joined, or after it left. The config servers come first.
+        let is_config = window.first().is_some_and(|(first, _)| first.id == set.id);
+        let is_without = |era: &&Era| !is_config && !era.shards.sets.values().any(|had| had == set.id.set());
+        for era in eras.iter().filter(is_without) {
+            // The other members begin and end a little earlier or later than the config servers.
+            let first = if eras.first() == Some(era) { Ts::ZERO } else { era.from };
+            let last = if eras.last() == Some(era) {
+                Ts::MAX
+            } else {
+                Ts(era.to.0 + 1)
+            };
+            let around = |[from, to]: [Ts; 2]| [[from, to.min(first)], [from.max(last), to]];
+            gaps = gaps
+                .into_iter()
+                .flat_map(around)
+                .filter(|gap| gap[0] < gap[1])
+                .collect();
+        }
+        gaps.retain(|gap| gap[0] < gap[1]);
         if let Some((first, last)) = gaps.first().zip(gaps.last()) {
             lines.push(PastLine::Remark(format!(
                 "the oplog of {} is incomplete between {} and {}, so changes may be missing there; see `headwater timeline`",

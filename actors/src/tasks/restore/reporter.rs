@@ -69,7 +69,7 @@ impl ProgressReporter {
         !self.lock().progress.cursor_json.is_empty()
     }
 
-    /// What all attempts have left out for damage.
+    /// What all attempts have left out while they read.
     fn lost(&self) -> Vec<String> {
         let mut lines = self.skipped.lines();
         lines.retain(|line| !self.skipped_before.contains(line));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bson::Document;
 use bytes::Bytes;
 use headwater_head::difference::Lookup;
 use headwater_head::{Collection, Count, Scan};
@@ -14,7 +15,8 @@ use headwater_query::KeyRange;
 
 use super::{Lines, unreadable};
 use crate::materialize::PointInTimeData;
-use crate::routing::{CollectionPlacement, Routing, Table};
+use crate::routing::Table;
+use crate::routing::catalog::Catalog;
 use crate::source::views;
 
 /// A deployment at one instant.
@@ -23,8 +25,12 @@ pub struct Dataset {
     pub at: Ts,
     /// A warning for each replica set whose backup was repaired later, and so may be wrong at this instant.
     pub doubts: Vec<String>,
+    /// Other warnings about the instant of a cluster.
+    pub remarks: Vec<String>,
     pub(super) members: Vec<Arc<PointInTimeData>>,
     collections: BTreeMap<Namespace, Vec<Part>>,
+    /// In a cluster, the indexes that any part of a collection has.
+    pub(super) indexes: BTreeMap<Namespace, Vec<Document>>,
 }
 
 /// What one replica set holds of a collection.
@@ -52,30 +58,28 @@ impl Dataset {
     /// One replica set.
     pub fn of_replica_set(at: Ts, data: PointInTimeData) -> Dataset {
         let mut dataset = Dataset::empty(at);
-        dataset.add("", data, Namespace::is_kept);
+        dataset.add(Arc::new(data), Namespace::is_kept);
         dataset
     }
 
-    /// A sharded cluster: the shards by name, and the users and roles of the config servers.
-    pub fn of_cluster(
-        at: Ts,
-        config: PointInTimeData,
-        routing: &Routing,
-        shards: Vec<(String, PointInTimeData)>,
-    ) -> Dataset {
+    /// A sharded cluster: the collections of its catalog, and the users and roles of the config servers. The caller rejects
+    /// requests for collections that are incomplete.
+    pub fn of_cluster(at: Ts, catalog: Catalog<PointInTimeData>) -> Dataset {
         let mut dataset = Dataset::empty(at);
-        dataset.add("", config, |name| name.is_kept() && name.db == "admin");
-        for (shard, data) in shards {
-            dataset.add(&shard, data, |name| {
-                name.is_kept()
-                    && routing.place(name) != CollectionPlacement::Everywhere
-                    && routing.has_part_of(&shard, name)
-            });
-        }
-        for (name, parts) in &mut dataset.collections {
-            if let CollectionPlacement::Sharded(table) = routing.place(name) {
-                parts.iter_mut().for_each(|part| part.table = Some(table.clone()));
+        dataset.add(catalog.config, |name| name.is_kept() && name.db == "admin");
+        dataset.members.extend(catalog.shards.into_values());
+        for (name, resolved) in catalog.collections {
+            if !name.is_kept() || resolved.parts.is_empty() {
+                continue;
             }
+            let parts = resolved.parts.into_iter().map(|part| Part {
+                shard: part.shard,
+                data: part.data,
+                uuid: part.collection.uuid,
+                table: resolved.table.clone(),
+            });
+            dataset.collections.insert(name.clone(), parts.collect());
+            dataset.indexes.insert(name, resolved.definition.indexes);
         }
         dataset
     }
@@ -84,17 +88,18 @@ impl Dataset {
         Dataset {
             at,
             doubts: Vec::new(),
+            remarks: Vec::new(),
             members: Vec::new(),
             collections: BTreeMap::new(),
+            indexes: BTreeMap::new(),
         }
     }
 
-    fn add(&mut self, shard: &str, data: PointInTimeData, is_shown: impl Fn(&Namespace) -> bool) {
-        let data = Arc::new(data);
+    fn add(&mut self, data: Arc<PointInTimeData>, is_shown: impl Fn(&Namespace) -> bool) {
         for collection in data.head().collections().filter(|found| is_shown(found.namespace())) {
             let parts = self.collections.entry(collection.namespace().clone()).or_default();
             parts.push(Part {
-                shard: shard.to_owned(),
+                shard: String::new(),
                 data: data.clone(),
                 uuid: collection.uuid(),
                 table: None,
@@ -106,7 +111,7 @@ impl Dataset {
     /// Sends the instant and the warnings about it.
     pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
         out.send(PastLine::At(self.at.into())).await?;
-        for doubt in &self.doubts {
+        for doubt in self.doubts.iter().chain(&self.remarks) {
             out.remark(doubt.clone()).await?;
         }
         Ok(())

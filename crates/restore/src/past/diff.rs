@@ -107,7 +107,7 @@ pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, o
     out.send(PastLine::From(from.at.into())).await?;
     out.send(PastLine::To(to.at.into())).await?;
     let earlier = if from.at <= to.at { from } else { to };
-    for doubt in &earlier.doubts {
+    for doubt in earlier.doubts.iter().chain(&from.remarks).chain(&to.remarks) {
         out.remark(doubt.clone()).await?;
     }
     for name in chosen {

@@ -52,7 +52,7 @@ impl Resumable for Listing {
                 "ns": name.to_string(),
                 "uuid": Uuid::from_bytes(collection.uuid.0),
                 "options": collection.options,
-                "indexes": collection.indexes,
+                "indexes": dataset.indexes.get(name).unwrap_or(&collection.indexes),
                 "count": collection.documents as i64,
                 "size": collection.bytes as i64,
             };

@@ -23,7 +23,6 @@ mod settle;
 mod tables;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bson::{Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -35,6 +34,7 @@ use crate::load::target::majority;
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
 use crate::naming::Chosen;
 use crate::routing::Owned;
+use crate::routing::catalog::Catalog;
 use crate::source::Source;
 
 use cluster::ClusterLoad;
@@ -54,8 +54,8 @@ pub struct NewCluster {
 
 /// The backup of the old cluster.
 pub struct OldCluster {
-    /// All data of the config servers.
-    pub config: Arc<dyn Source>,
+    /// Its catalog.
+    pub catalog: Catalog<dyn Source>,
     /// What is restored to the config servers besides the routing tables: users and roles.
     pub config_chosen: Chosen,
     /// What each shard owned, and what of it is restored.
@@ -101,7 +101,7 @@ pub async fn rebuild(
     let mut loaded = shards.into_iter().fold(Loaded::default(), joined);
     let accounts = whole.of_shard(CONFIG_SERVERS);
     let on_config = load(
-        &*old.config,
+        &*old.catalog.config,
         &old.config_chosen,
         &new.config,
         &settings,
@@ -112,7 +112,7 @@ pub async fn rebuild(
     whole.step(Step::Indexes);
     loaded
         .remarks
-        .extend(tables::write(&*old.config, &new.config, &members).await?);
+        .extend(tables::write(&old.catalog, &new.config, &members).await?);
     join(new, &members).await?;
     if members.shards.contains_key(CONFIG_SHARD) {
         settle::refresh_config_shard(&new.config).await?;
@@ -158,7 +158,7 @@ struct Members {
 }
 
 async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed: bool) -> Result<Members, LoadFault> {
-    let fcv = crate::load::prepare::source_fcv(&*old.config).await?;
+    let fcv = crate::load::prepare::source_fcv(&*old.catalog.config).await?;
     let needed = fcv.as_deref().unwrap_or(&settings.source_version);
     let config = Member::of(&new.config).await?;
     let mut shards: BTreeMap<String, Member> = BTreeMap::new();

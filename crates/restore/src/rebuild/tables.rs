@@ -1,49 +1,72 @@
 //! Writes the routing tables of the new cluster.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use bson::{Bson, Document};
+use bson::Document;
 use bytes::Bytes;
-use headwater_model::Namespace;
+use headwater_model::{CollectionUuid, Namespace};
 
 use super::Members;
 use crate::definitions;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
 use crate::load::{LoadFault, Target, batch, documents::duplicates};
+use crate::routing::catalog::Catalog;
+use crate::routing::{is_copy_of_resharding, uuid_in};
 use crate::source::{Source, SourceFault};
 
 /// The tables in the order of writing. Shards come last, because only then the tables are complete. Servers create everything
 /// else in `config` themselves.
 const TABLES: [&str; 6] = ["databases", "collections", "chunks", "tags", "settings", "shards"];
 
-/// Writes the tables; documents that exist already stay. Returns remarks for the user.
-pub(super) async fn write(config: &dyn Source, to: &Target, members: &Members) -> Result<Vec<String>, LoadFault> {
+/// The tables with documents about single collections.
+const OF_COLLECTIONS: [&str; 3] = ["collections", "chunks", "tags"];
+
+/// Writes the tables, with the rows in force; documents that exist already stay. Returns remarks for the user.
+pub(super) async fn write(
+    catalog: &Catalog<dyn Source>,
+    to: &Target,
+    members: &Members,
+) -> Result<Vec<String>, LoadFault> {
+    let rows = catalog
+        .routing
+        .rows()
+        .filter(|(name, _)| catalog.collections.contains_key(name));
     let mut change = Change {
         hosts: &|shard| members.shards.get(shard).map(super::Member::connection_string),
         release: release(&members.config.version).unwrap_or_default(),
-        left_out: BTreeSet::new(),
+        rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
+        takes: Box::new(|_| true),
         remarks: Vec::new(),
     };
     for table in TABLES {
-        let namespace = Namespace::new("config", table);
-        let Some(found) = config.collections().into_iter().find(|c| c.namespace == namespace) else {
-            continue;
-        };
-        let mut rows = config.rows(found.uuid, None).await?;
-        loop {
-            let rows = rows.next_batch().await?;
-            if rows.is_empty() {
-                break;
-            }
-            let changed: Result<Vec<_>, SourceFault> = rows
-                .iter()
-                .filter_map(|row| change.document(table, &row.doc, &namespace).transpose())
-                .collect();
-            insert(to, &namespace, &changed?).await?;
+        change.takes = Box::new(|name| !catalog.held.contains_key(name));
+        copy(&*catalog.config, table, &mut change, to).await?;
+        for (held, earlier) in catalog.held.iter().filter(|_| OF_COLLECTIONS.contains(&table)) {
+            change.takes = Box::new(move |name| name == held);
+            copy(&**earlier, table, &mut change, to).await?;
         }
     }
     Ok(change.remarks)
+}
+
+async fn copy(config: &dyn Source, table: &str, change: &mut Change<'_>, to: &Target) -> Result<(), LoadFault> {
+    let namespace = Namespace::new("config", table);
+    let Some(found) = config.collections().into_iter().find(|c| c.namespace == namespace) else {
+        return Ok(());
+    };
+    let mut rows = config.rows(found.uuid, None).await?;
+    loop {
+        let rows = rows.next_batch().await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let changed: Result<Vec<_>, SourceFault> = rows
+            .iter()
+            .filter_map(|row| change.document(table, &row.doc, &namespace).transpose())
+            .collect();
+        insert(to, &namespace, &changed?).await?;
+    }
 }
 
 async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadFault> {
@@ -66,8 +89,10 @@ struct Change<'a> {
     hosts: &'a (dyn Fn(&str) -> Option<String> + Sync),
     /// The release of the new config servers.
     release: Release,
-    /// UUIDs and names of the collections that are left out, to leave out their chunks as well.
-    left_out: BTreeSet<String>,
+    /// The rows in force. Sessions and the collections that an operation is filling have none.
+    rows: BTreeMap<CollectionUuid, Namespace>,
+    /// Whether the row, the chunks and the zones of a collection are taken from the tables that are being read.
+    takes: Box<dyn Fn(&Namespace) -> bool + Send + Sync + 'a>,
     remarks: Vec<String>,
 }
 
@@ -98,30 +123,26 @@ impl Change<'_> {
             "collections" => self.collection(document),
             // Servers from 7.0 on split chunks only when they move them, and their validator refuses the old setting.
             "settings" if self.release >= (7, 0) && document.get_str("_id").is_ok_and(|id| id == "autosplit") => None,
-            "chunks" => {
-                let of = document
-                    .get("uuid")
-                    .or_else(|| document.get("ns"))
-                    .map(Bson::to_string)?;
-                (!self.left_out.contains(&of)).then_some(document)
+            // Chunks name their collection before 5.0, and zones always.
+            "chunks" | "tags" => {
+                let named = document.get_str("ns").ok().and_then(Namespace::parse);
+                let named = named.filter(|name| name.db != "config" && !is_copy_of_resharding(name));
+                let name = uuid_in(&document).map_or(named.as_ref(), |uuid| self.rows.get(&uuid))?;
+                (self.takes)(name).then_some(document)
             }
             _ => Some(document),
         }
     }
 
     fn collection(&mut self, mut document: Document) -> Option<Document> {
-        let name = document.get_str("_id").unwrap_or_default().to_owned();
-        // Sessions are not restored. The temporary collection of a resharding is not needed, because its source is complete.
-        let is_scratch = name == "config.system.sessions" || name.contains(".system.resharding.");
-        let dropped = document.get_bool("dropped").unwrap_or(false);
-        if is_scratch || dropped {
-            self.left_out.extend(document.get("uuid").map(Bson::to_string));
-            self.left_out.insert(Bson::String(name).to_string());
+        let name = self.rows.get(&uuid_in(&document)?).filter(|name| (self.takes)(name))?;
+        if document.get_str("_id").ok()? != name.to_string() {
             return None;
         }
         if document.remove("reshardingFields").is_some() {
+            let key = document.get_document("key").ok()?;
             self.remarks.push(format!(
-                "a resharding of {name} was under way; the collection is as it was before"
+                "a resharding of {name} was in progress and is not continued; its shard key is {key}"
             ));
         }
         if document.remove("allowMigrations").is_some() {
@@ -145,10 +166,13 @@ mod tests {
         let mut change = Change {
             hosts: &hosts,
             release: (6, 0),
-            left_out: BTreeSet::new(),
+            rows: [(1, "c"), (4, "r"), (5, "held")]
+                .map(|(n, name)| (CollectionUuid([n; 16]), Namespace::new("d", name)))
+                .into(),
+            takes: Box::new(|name| name.coll != "held"),
             remarks: Vec::new(),
         };
-        let uuid = |n: i32| Bson::Int32(n);
+        let uuid = |n: u8| bson::Uuid::from_bytes([n; 16]);
         for (table, from, to) in [
             (
                 "databases",
@@ -178,8 +202,8 @@ mod tests {
             ),
             (
                 "collections",
-                doc! { "_id": "d.r", "uuid": uuid(4), "reshardingFields": {} },
-                Some(doc! { "_id": "d.r", "uuid": uuid(4) }),
+                doc! { "_id": "d.r", "uuid": uuid(4), "key": {}, "reshardingFields": {} },
+                Some(doc! { "_id": "d.r", "uuid": uuid(4), "key": {} }),
             ),
             ("collections", doc! { "_id": "d.old", "dropped": true }, None),
             (
@@ -189,7 +213,11 @@ mod tests {
             ),
             ("chunks", doc! { "uuid": uuid(2), "min": {} }, None),
             ("chunks", doc! { "uuid": uuid(3), "min": {} }, None),
-            ("chunks", doc! { "ns": "d.old", "min": {} }, None),
+            ("chunks", doc! { "ns": "config.system.sessions", "min": {} }, None),
+            ("chunks", doc! { "uuid": uuid(5), "min": {} }, None),
+            ("tags", doc! { "ns": "d.held" }, None),
+            ("tags", doc! { "ns": format!("d.system.resharding.{}", uuid(1)) }, None),
+            ("tags", doc! { "ns": "d.c" }, Some(doc! { "ns": "d.c" })),
             (
                 "settings",
                 doc! { "_id": "balancer", "mode": "off" },

@@ -1,135 +1,232 @@
 //! A whole cluster as one source, with the documents that its routers would show.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
-use headwater_model::CollectionUuid;
+use headwater_head::loss::shown_id;
+use headwater_model::{CollectionUuid, Namespace};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::admin::REPEATED_ID;
 
-use super::{CollectionPlacement, Owned};
+use super::Table;
+use super::catalog::{Catalog, Part, Resolved};
+use super::owned::owned_rows;
+use crate::skipping::Skipped;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 
-/// Reads the documents that each shard owns, one shard after the other, and the users and roles of the config servers.
+/// What becomes of documents on several shards that have the same `_id`. MongoDB keeps it unique only within a shard.
+#[derive(Clone, Debug)]
+pub enum Repeats {
+    /// They are not looked for, and every collection is read one shard after the other. The cursors of releases up to 0.2.0
+    /// depend on this order.
+    Unnoticed,
+    /// All are read, and a warning names one.
+    Kept(Skipped),
+    /// Only that of the first shard is read, and the others are listed as left out.
+    LeftOut(Skipped),
+}
+
+/// Reads the documents that the shards own, and the users and roles of the config servers.
 ///
-/// The key of a row is the number of its source (u16, most significant byte first), followed by its key in that source.
+/// The key of a row is the number of its member (u16, most significant byte first), followed by its key there. The config
+/// servers have 0, and the shards follow by name.
 pub struct Merged {
-    /// The config servers, then the shards by name.
-    sources: Vec<Arc<dyn Source>>,
-    collections: BTreeMap<CollectionUuid, Part>,
+    shards: Vec<String>,
+    collections: BTreeMap<CollectionUuid, Resolved<dyn Source>>,
+    repeats: Repeats,
 }
 
-struct Part {
-    collection: PointInTimeCollection,
-    /// The numbers of the sources that have documents of it.
-    held_by: Vec<u16>,
-}
-
-/// Length of the source's number in a row's key.
+/// Length of the member's number in a row's key.
 const NUMBER: usize = 2;
 
 impl Merged {
-    /// `config` has all data of the config servers.
-    pub fn new(config: Arc<dyn Source>, shards: Vec<Owned>) -> Merged {
-        let mut collections = BTreeMap::new();
-        for collection in config.collections() {
-            if collection.namespace.db == "admin" {
-                let held_by = vec![0];
-                collections.insert(collection.uuid, Part { collection, held_by });
-            }
+    /// The collections of a catalog. One that is incomplete is listed, and cannot be read.
+    pub fn new(catalog: Catalog<dyn Source>, repeats: Repeats) -> Merged {
+        let of_config = catalog.config.collections().into_iter();
+        let accounts = of_config
+            .filter(|one| one.namespace.db == "admin")
+            .map(|collection| Resolved {
+                definition: collection.clone(),
+                table: None,
+                parts: vec![Part {
+                    shard: String::new(),
+                    data: Arc::clone(&catalog.config),
+                    collection,
+                }],
+                incomplete: None,
+            });
+        let all = accounts.chain(catalog.collections.into_values());
+        Merged {
+            collections: all.map(|one| (one.definition.uuid, one)).collect(),
+            shards: catalog.shards.into_keys().collect(),
+            repeats,
         }
-        let mut sources = vec![config];
-        for shard in shards {
-            let number = sources.len() as u16;
-            for collection in shard.collections() {
-                let counts = match shard.routing().place(&collection.namespace) {
-                    CollectionPlacement::Everywhere => false,
-                    _ => shard.routing().has_part_of(shard.shard(), &collection.namespace),
-                };
-                if counts {
-                    add(&mut collections, collection, number);
-                }
-            }
-            sources.push(Arc::new(shard));
-        }
-        Merged { sources, collections }
     }
-}
 
-fn add(collections: &mut BTreeMap<CollectionUuid, Part>, collection: PointInTimeCollection, number: u16) {
-    match collections.get_mut(&collection.uuid) {
-        Some(part) => {
-            part.collection.documents += collection.documents;
-            part.collection.bytes += collection.bytes;
-            // Each shard may also hold documents that it does not own.
-            part.collection.is_estimate = true;
-            part.held_by.push(number);
-        }
-        None => {
-            let held_by = vec![number];
-            collections.insert(collection.uuid, Part { collection, held_by });
-        }
+    /// A collection.
+    pub fn collection(&self, uuid: CollectionUuid) -> Option<&Resolved<dyn Source>> {
+        self.collections.get(&uuid)
+    }
+
+    fn number(&self, part: &Part<dyn Source>) -> u16 {
+        self.shards
+            .binary_search(&part.shard)
+            .map_or(0, |place| place as u16 + 1)
     }
 }
 
 #[async_trait]
 impl Source for Merged {
     fn collections(&self) -> Vec<PointInTimeCollection> {
-        self.collections.values().map(|part| part.collection.clone()).collect()
+        self.collections.values().map(|one| one.definition.clone()).collect()
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
-        let part = self.collections.get(&uuid).ok_or(SourceFault::Unknown(uuid))?;
+        let resolved = self.collections.get(&uuid).ok_or(SourceFault::Unknown(uuid))?;
+        let (name, table) = (&resolved.definition.namespace, resolved.table.as_deref());
+        if let Some(why) = &resolved.incomplete {
+            return Err(SourceFault::Backup(format!("{name} is incomplete: {why}")));
+        }
         let (first, after) = match after.as_ref().and_then(|key| Some((key.first_chunk::<NUMBER>()?, key))) {
             Some((number, key)) => (u16::from_be_bytes(*number), Some(key.slice(NUMBER..))),
             None => (0, None),
         };
-        let left = part.held_by.iter().copied().filter(|number| *number >= first);
-        let mut rows = MergedRows {
-            merged: self,
-            uuid,
-            left: left.collect(),
-            now: None,
-        };
-        let goes_on = rows.left.first() == Some(&first);
-        rows.open_next(after.filter(|_| goes_on)).await?;
-        Ok(Box::new(rows))
+        let parts = resolved.parts.iter().map(|part| (self.number(part), part));
+        let may_repeat = resolved.parts.len() > 1 && table.is_some_and(|table| !table.key.is_only_id());
+        if !may_repeat || matches!(self.repeats, Repeats::Unnoticed) {
+            let left = parts.filter(|(number, _)| *number >= first);
+            let left = left.map(|(number, part)| (number, part, after.clone().filter(|_| number == first)));
+            let left = left.collect::<Vec<_>>().into_iter();
+            return Ok(Box::new(ByShard { table, left, now: None }));
+        }
+        let mut readers = Vec::new();
+        for (number, part) in parts {
+            readers.push(Reader {
+                number,
+                shard: &part.shard,
+                rows: owned_rows(part, table, after.clone()).await?,
+                waiting: Vec::new().into_iter(),
+            });
+        }
+        Ok(Box::new(ByKey {
+            name,
+            repeats: &self.repeats,
+            behind: (0..readers.len()).collect(),
+            readers,
+            next: BinaryHeap::new(),
+            last: None,
+        }))
     }
 }
 
-struct MergedRows<'a> {
-    merged: &'a Merged,
-    uuid: CollectionUuid,
-    left: Vec<u16>,
+/// Reads one shard after the other, which needs the least memory.
+struct ByShard<'a> {
+    table: Option<&'a Table>,
+    /// The parts that are not opened yet, each with its number and the key after which it is read.
+    left: std::vec::IntoIter<(u16, &'a Part<dyn Source>, Option<Bytes>)>,
     now: Option<(u16, Box<dyn Rows + 'a>)>,
 }
 
-impl MergedRows<'_> {
-    async fn open_next(&mut self, after: Option<Bytes>) -> Result<(), SourceFault> {
-        self.now = None;
-        if self.left.is_empty() {
-            return Ok(());
+#[async_trait]
+impl Rows for ByShard<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+        loop {
+            if let Some((number, rows)) = &mut self.now {
+                let batch = rows.next_batch().await?;
+                if !batch.is_empty() {
+                    return Ok(batch.into_iter().map(|row| numbered(*number, row)).collect());
+                }
+            }
+            let Some((number, part, after)) = self.left.next() else {
+                return Ok(Vec::new());
+            };
+            self.now = Some((number, owned_rows(part, self.table, after).await?));
         }
-        let number = self.left.remove(0);
-        if let Some(source) = self.merged.sources.get(usize::from(number)) {
-            self.now = Some((number, source.rows(self.uuid, after).await?));
+    }
+}
+
+/// Reads all shards in the order of `_id`, so that equal ones are neighbours.
+struct ByKey<'a> {
+    name: &'a Namespace,
+    repeats: &'a Repeats,
+    readers: Vec<Reader<'a>>,
+    /// The key, the reader and the document of the next row of each reader.
+    next: BinaryHeap<Reverse<(Bytes, usize, Bytes)>>,
+    /// The readers that need a new batch.
+    behind: Vec<usize>,
+    last: Option<Bytes>,
+}
+
+struct Reader<'a> {
+    number: u16,
+    shard: &'a str,
+    rows: Box<dyn Rows + 'a>,
+    waiting: std::vec::IntoIter<Row>,
+}
+
+impl ByKey<'_> {
+    /// Moves a reader to the next row of its batch; `false` if there is none.
+    fn advance(&mut self, reader: usize) -> bool {
+        let row = self.readers[reader].waiting.next();
+        row.map(|row| self.next.push(Reverse((row.key, reader, row.doc))))
+            .is_some()
+    }
+
+    fn report(&self, key: &Bytes, readers: [usize; 2]) {
+        let (name, [one, other]) = (self.name, readers.map(|reader| self.readers[reader].shard));
+        let cure = "a restore with --to-cluster, or of one member at a time, keeps all";
+        let example = || {
+            format!(
+                "such as _id {} on {one} and {other}",
+                shown_id(&DocumentKey(key.clone()))
+            )
+        };
+        match self.repeats {
+            Repeats::Unnoticed => {}
+            Repeats::Kept(skipped) => skipped.warn_once(name, || {
+                format!(
+                    "documents of {name} on several shards have the same _id, {}. The dump has all, but a replica set takes only \
+                     one of each; {cure}",
+                    example()
+                )
+            }),
+            Repeats::LeftOut(skipped) => skipped.leave_out_once(name, || {
+                format!("documents of {name} {REPEATED_ID}, {}; {cure}", example())
+            }),
         }
-        Ok(())
     }
 }
 
 #[async_trait]
-impl Rows for MergedRows<'_> {
+impl Rows for ByKey<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
-        while let Some((number, rows)) = &mut self.now {
-            let batch = rows.next_batch().await?;
-            if !batch.is_empty() {
-                let number = *number;
-                return Ok(batch.into_iter().map(|row| numbered(number, row)).collect());
+        let mut batch = Vec::new();
+        // The batch ends where a reader must wait, so that an error loses none of its rows.
+        while batch.is_empty() || self.behind.is_empty() {
+            while let Some(&reader) = self.behind.last() {
+                self.readers[reader].waiting = self.readers[reader].rows.next_batch().await?.into_iter();
+                self.behind.pop();
+                self.advance(reader);
             }
-            self.open_next(None).await?;
+            let Some(Reverse((key, reader, doc))) = self.next.pop() else {
+                break;
+            };
+            // A repeat is reported with its first document, since a load that continues after that one never meets the others.
+            if let Some(Reverse((_, other, _))) = self.next.peek().filter(|Reverse((next, ..))| *next == key) {
+                self.report(&key, [reader, *other]);
+            }
+            if !self.advance(reader) {
+                self.behind.push(reader);
+            }
+            let is_repeat = self.last.replace(key.clone()).is_some_and(|last| last == key);
+            if !(is_repeat && matches!(self.repeats, Repeats::LeftOut(_))) {
+                batch.push(numbered(self.readers[reader].number, Row { key, doc }));
+            }
         }
-        Ok(Vec::new())
+        Ok(batch)
     }
 }
 

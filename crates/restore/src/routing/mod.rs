@@ -1,17 +1,25 @@
-//! Finds out which shard owns what, from the routing tables of the config servers at one instant.
+//! A sharded cluster at one instant: which collections it has, and which shard owns what.
+//!
+//! * This file reads the routing tables of the config servers.
+//! * [`catalog`] binds names to UUIDs and to the parts on the shards. While the cluster is inside one of the [`operations`]
+//!   on its catalog, that needs the [`history`] of the members.
+//! * [`Merged`] presents the result as one source, and [`Owned`] the share of one shard.
 //!
 //! | collection of `config` | fields that are read |
 //! |---|---|
-//! | `shards` | `_id` the name, `host` |
+//! | `shards` | `_id` the name, `host`; `topologyTime` from 5.0 on |
 //! | `databases` | `_id`, `primary`: the shard with all collections that are not sharded |
 //! | `collections` | `_id` the namespace, `uuid`, `key`; `dropped` before 5.0, `unsplittable` from 8.0 on |
 //! | `chunks` | `uuid` (before 5.0 `ns`), `min`, `shard` |
 //!
 //! A shard also holds documents that it does not own: those of chunks that are being moved to it, and those of chunks that it
-//! gave away and has not deleted yet. Routers never show them, and [`Owned`] leaves them out.
+//! gave away and has not deleted yet. Routers never show them, and no source here does.
 
+pub mod catalog;
 mod hash;
+pub mod history;
 mod merged;
+pub mod operations;
 mod owned;
 mod shard_key;
 
@@ -20,13 +28,14 @@ use std::sync::Arc;
 
 use bson::{Bson, Document};
 use bytes::Bytes;
-use headwater_model::{Namespace, limits};
+use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::raw::BsonFault;
+use headwater_protocol::agent::Refusal;
 
 use crate::definitions;
 use crate::source::{Source, SourceFault};
 
-pub use merged::Merged;
+pub use merged::{Merged, Repeats};
 pub use owned::Owned;
 pub use shard_key::ShardKey;
 
@@ -37,7 +46,7 @@ pub enum RoutingFault {
     #[error(transparent)]
     Source(#[from] SourceFault),
     /// A document of the tables is malformed.
-    #[error("{collection} of the config servers holds a document that cannot be understood: {document}")]
+    #[error("{collection} holds a document that cannot be understood: {document}")]
     Document {
         /// The collection, `config.…`.
         collection: &'static str,
@@ -52,17 +61,51 @@ pub enum RoutingFault {
     TooMany,
 }
 
-/// The routing tables of a cluster.
+impl From<RoutingFault> for Refusal {
+    fn from(fault: RoutingFault) -> Refusal {
+        match fault {
+            RoutingFault::Source(fault) => fault.into(),
+            other => Refusal::internal(other),
+        }
+    }
+}
+
+/// The shards that a cluster has at one instant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shards {
+    /// The name of each shard, with that of its replica set.
+    pub sets: BTreeMap<String, String>,
+    /// About when a shard was last added or removed. It tells two instants apart between which a shard came and went.
+    changed: Option<Ts>,
+}
+
+impl Shards {
+    /// Reads them from the config servers.
+    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Shards, RoutingFault> {
+        let mut shards = Shards::default();
+        for shard in documents(config, "shards").await? {
+            let host = text(&shard, "host", "config.shards")?;
+            let set = host.split('/').next().unwrap_or_default().to_owned();
+            shards.sets.insert(text(&shard, "_id", "config.shards")?, set);
+            let changed = shard.get_timestamp("topologyTime").ok();
+            shards.changed = shards.changed.max(changed.map(|at| Ts::new(at.time, at.increment)));
+        }
+        Ok(shards)
+    }
+}
+
+/// The routing tables of a cluster. A *row* is a document of `config.collections`; a collection with a row is *tracked*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routing {
-    shards: BTreeMap<String, String>,
+    shards: Shards,
     databases: BTreeMap<String, String>,
     tables: BTreeMap<Namespace, Arc<Table>>,
 }
 
-/// The chunks of one sharded collection.
+/// The row of one tracked collection, and its chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
+    uuid: CollectionUuid,
     key: ShardKey,
     /// Whether users know it as unsharded. From 8.0 on, such a collection has one chunk once it was moved.
     is_unsplittable: bool,
@@ -82,35 +125,39 @@ impl Table {
         Ok(self.chunks.range(..=key).next_back().map(|(_, shard)| &**shard))
     }
 
-    fn has_chunk_on(&self, shard: &str) -> bool {
-        self.chunks.values().any(|owner| &**owner == shard)
+    /// The shards that have chunks.
+    fn owners(&self) -> BTreeSet<&str> {
+        self.chunks.values().map(|owner| &**owner).collect()
     }
 }
 
-/// Where the documents of a collection are.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CollectionPlacement {
-    /// Each member of the cluster has a collection of its own with this name.
-    Everywhere,
-    /// On one shard.
-    On(String),
-    /// Distributed over shards by chunks.
-    Sharded(Arc<Table>),
-    /// The routing tables do not contain it.
-    Unknown,
+/// Whether a collection is the copy that a resharding fills. Its source is complete until the copy takes over its row.
+pub(crate) fn is_copy_of_resharding(namespace: &Namespace) -> bool {
+    is_named_by_uuid(namespace, &["system.resharding.", "system.buckets.resharding."])
+}
+
+/// Whether a collection is the one that an `$out` fills. From 8.0 on, a cluster does not mark it as temporary.
+fn is_output_in_progress(namespace: &Namespace) -> bool {
+    is_named_by_uuid(namespace, &["tmp.agg_out.", "system.buckets.tmp.agg_out."])
+}
+
+fn is_named_by_uuid(namespace: &Namespace, prefixes: &[&str]) -> bool {
+    let mut rest = prefixes.iter().filter_map(|prefix| namespace.coll.strip_prefix(prefix));
+    rest.any(|uuid| bson::Uuid::parse_str(uuid).is_ok())
+}
+
+/// Whether each member of a cluster has a database of its own with this name.
+fn is_of_each_member(db: &str) -> bool {
+    matches!(db, "admin" | "config" | "local")
 }
 
 impl Routing {
-    /// Reads the routing tables of the config servers.
-    pub async fn read(config: &dyn Source) -> Result<Routing, RoutingFault> {
-        let mut routing = Routing::default();
-        for shard in documents(config, "shards").await? {
-            let (name, host) = (
-                text(&shard, "_id", "config.shards")?,
-                text(&shard, "host", "config.shards")?,
-            );
-            routing.shards.insert(name, host);
-        }
+    /// Reads the routing tables of the config servers, without the rows of sessions and of the copies of reshardings.
+    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Routing, RoutingFault> {
+        let mut routing = Routing {
+            shards: Shards::read(config).await?,
+            ..Routing::default()
+        };
         for database in documents(config, "databases").await? {
             let name = text(&database, "_id", "config.databases")?;
             let primary = text(&database, "primary", "config.databases")?;
@@ -123,10 +170,14 @@ impl Routing {
                 continue;
             }
             let name = text(&collection, "_id", "config.collections")?;
-            let understood = Namespace::parse(&name).zip(collection.get_document("key").ok().and_then(ShardKey::read));
-            let (namespace, key) = understood.ok_or_else(|| misunderstood("config.collections", &collection))?;
-            let uuid = collection.get("uuid").map(identity);
-            let own = uuid.and_then(|uuid| chunks.remove(&uuid));
+            let key = collection.get_document("key").ok().and_then(ShardKey::read);
+            let (Some(namespace), Some(key), Some(uuid)) = (Namespace::parse(&name), key, uuid_in(&collection)) else {
+                return Err(misunderstood("config.collections", &collection));
+            };
+            if is_of_each_member(&namespace.db) || is_copy_of_resharding(&namespace) {
+                continue;
+            }
+            let own = collection.get("uuid").and_then(|uuid| chunks.remove(&identity(uuid)));
             let own = own.or_else(|| chunks.remove(&name)).unwrap_or_default();
             let own: Result<BTreeMap<_, _>, _> = own
                 .into_iter()
@@ -137,6 +188,7 @@ impl Routing {
             routing.tables.insert(
                 namespace,
                 Arc::new(Table {
+                    uuid,
                     key,
                     is_unsplittable,
                     chunks,
@@ -146,60 +198,34 @@ impl Routing {
         Ok(routing)
     }
 
-    /// The names of the shards, with the connection strings that routers used.
+    /// The name of each shard, with that of its replica set.
     pub fn shards(&self) -> &BTreeMap<String, String> {
-        &self.shards
+        &self.shards.sets
     }
 
-    /// Where the documents of a collection are.
-    pub fn place(&self, namespace: &Namespace) -> CollectionPlacement {
-        if let Some(table) = self.tables.get(namespace) {
-            return CollectionPlacement::Sharded(table.clone());
-        }
-        match namespace.db.as_str() {
-            "admin" | "config" | "local" => CollectionPlacement::Everywhere,
-            db => match self.databases.get(db) {
-                Some(primary) => CollectionPlacement::On(primary.clone()),
-                None => CollectionPlacement::Unknown,
-            },
-        }
+    /// The names and UUIDs of the tracked collections.
+    pub fn rows(&self) -> impl Iterator<Item = (&Namespace, CollectionUuid)> {
+        self.tables.iter().map(|(name, table)| (name, table.uuid))
     }
 
-    /// How a collection was distributed, for a user that restores it outside its cluster.
-    pub fn describe(&self, namespace: &Namespace) -> Option<String> {
-        let shard = match self.place(namespace) {
-            CollectionPlacement::Sharded(table) if table.is_unsplittable => table.chunks.values().next()?.to_string(),
-            CollectionPlacement::Sharded(table) => {
-                return Some(format!(
-                    "{namespace} was sharded by {}; the restore does not shard it",
-                    table.key
-                ));
-            }
-            CollectionPlacement::On(shard) => shard,
-            CollectionPlacement::Everywhere | CollectionPlacement::Unknown => return None,
-        };
-        Some(format!("{namespace} was unsharded, on {shard}"))
+    /// Whether a shard is the primary shard of a collection's database.
+    fn is_primary(&self, shard: &str, name: &Namespace) -> bool {
+        !is_of_each_member(&name.db) && self.databases.get(&name.db).is_some_and(|primary| primary == shard)
     }
 
-    /// Whether a shard owns documents of a collection: some chunks, or all of it.
-    pub fn has_part_of(&self, shard: &str, namespace: &Namespace) -> bool {
-        match self.place(namespace) {
-            CollectionPlacement::Everywhere => true,
-            CollectionPlacement::On(primary) => primary == shard,
-            CollectionPlacement::Sharded(table) => table.has_chunk_on(shard),
-            CollectionPlacement::Unknown => false,
-        }
+    /// Whether a row binds this name to this UUID.
+    fn binds(&self, name: &Namespace, uuid: CollectionUuid) -> bool {
+        self.tables.get(name).is_some_and(|table| table.uuid == uuid)
     }
+}
 
-    /// Whether a collection must exist on a shard. Servers require the primary shard of a database to have all its collections,
-    /// even if they are empty there.
-    pub fn has_collection(&self, shard: &str, namespace: &Namespace) -> bool {
-        let is_primary = self
-            .databases
-            .get(&namespace.db)
-            .is_some_and(|primary| primary == shard);
-        self.has_part_of(shard, namespace) || is_primary && self.tables.contains_key(namespace)
-    }
+/// The field `uuid` of a row or a chunk.
+pub(crate) fn uuid_in(document: &Document) -> Option<CollectionUuid> {
+    let bytes = match document.get("uuid")? {
+        Bson::Binary(binary) => &binary.bytes[..],
+        _ => return None,
+    };
+    bytes.try_into().ok().map(CollectionUuid)
 }
 
 fn misunderstood(collection: &'static str, document: &Document) -> RoutingFault {
@@ -225,7 +251,7 @@ fn identity(value: &Bson) -> String {
 type Chunks = BTreeMap<String, Vec<(Vec<u8>, Arc<str>)>>;
 
 /// The lower bounds and owners of all chunks, by collection.
-async fn chunks(config: &dyn Source, shards: &mut BTreeSet<Arc<str>>) -> Result<Chunks, RoutingFault> {
+async fn chunks(config: &(impl Source + ?Sized), shards: &mut BTreeSet<Arc<str>>) -> Result<Chunks, RoutingFault> {
     let mut chunks = Chunks::new();
     let mut count = 0;
     each(config, "chunks", |chunk| {
@@ -257,7 +283,7 @@ async fn chunks(config: &dyn Source, shards: &mut BTreeSet<Arc<str>>) -> Result<
 }
 
 /// All documents of a collection in `config`; none if it does not exist.
-pub(crate) async fn documents(config: &dyn Source, collection: &'static str) -> Result<Vec<Document>, RoutingFault> {
+async fn documents(config: &(impl Source + ?Sized), collection: &'static str) -> Result<Vec<Document>, RoutingFault> {
     let mut documents = Vec::new();
     each(config, collection, |document| {
         documents.push(document);
@@ -269,7 +295,7 @@ pub(crate) async fn documents(config: &dyn Source, collection: &'static str) -> 
 
 /// Calls `take` for each document of a collection in `config`.
 async fn each(
-    config: &dyn Source,
+    config: &(impl Source + ?Sized),
     collection: &'static str,
     mut take: impl FnMut(Document) -> Result<(), RoutingFault> + Send,
 ) -> Result<(), RoutingFault> {

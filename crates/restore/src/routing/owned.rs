@@ -1,29 +1,60 @@
 //! Limits the data of a shard to what it owns.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::CollectionUuid;
 
-use super::{CollectionPlacement, Routing, Table};
-use crate::source::{PointInTimeCollection, Rows, Source, SourceFault};
+use super::Table;
+use super::catalog::{Catalog, Part};
+use crate::source::{InMemoryCollections, PointInTimeCollection, Row, Rows, Source, SourceFault};
 
-/// One shard of a cluster, without the documents that it does not own, and without collections that no router would look for
-/// there.
+/// One shard of a new cluster: its parts under the names that the cluster gave them, and its own `admin` database. A new shard
+/// starts without the rest, which is bookkeeping.
 pub struct Owned {
     shard: String,
-    source: Arc<dyn Source>,
-    routing: Arc<Routing>,
+    collections: BTreeMap<CollectionUuid, Share>,
 }
 
+/// A part, and the chunks of its collection if that is tracked.
+type Share = (Part<dyn Source>, Option<Arc<Table>>);
+
 impl Owned {
-    /// `source` has all data of the shard with this name.
-    pub fn new(shard: &str, source: Arc<dyn Source>, routing: Arc<Routing>) -> Owned {
+    /// The share of each shard.
+    pub fn all(catalog: &Catalog<dyn Source>) -> Vec<Owned> {
+        let shards = catalog.shards.iter();
+        shards.map(|(shard, data)| Owned::new(shard, data, catalog)).collect()
+    }
+
+    fn new(shard: &str, data: &Arc<dyn Source>, catalog: &Catalog<dyn Source>) -> Owned {
+        let part = |data, collection| Part {
+            shard: shard.to_owned(),
+            data,
+            collection,
+        };
+        let mut collections = BTreeMap::new();
+        for own in data.collections().into_iter().filter(|own| own.namespace.db == "admin") {
+            collections.insert(own.uuid, (part(data.clone(), own), None));
+        }
+        for (name, resolved) in &catalog.collections {
+            let mut own = match resolved.parts.iter().find(|part| part.shard == shard) {
+                Some(own) => own.clone(),
+                // Servers require the primary shard of a database to have all its collections, even if they are empty there.
+                None if catalog.routing.is_primary(shard, name) => {
+                    let empty = InMemoryCollections::default().with(resolved.definition.clone(), Vec::new());
+                    let collection = empty.collections().remove(0);
+                    part(Arc::new(empty), collection)
+                }
+                None => continue,
+            };
+            own.collection.namespace = name.clone();
+            collections.insert(own.collection.uuid, (own, resolved.table.clone()));
+        }
         Owned {
             shard: shard.to_owned(),
-            source,
-            routing,
+            collections,
         }
     }
 
@@ -31,49 +62,43 @@ impl Owned {
     pub fn shard(&self) -> &str {
         &self.shard
     }
-
-    /// The routing tables of the cluster.
-    pub fn routing(&self) -> &Routing {
-        &self.routing
-    }
 }
 
 #[async_trait]
 impl Source for Owned {
     fn collections(&self) -> Vec<PointInTimeCollection> {
-        let mut collections = self.source.collections();
-        // Collections in `config` are the shard's own bookkeeping. A new shard starts without it.
-        collections.retain(|c| c.namespace.db != "config" && self.routing.has_collection(&self.shard, &c.namespace));
-        collections
+        let parts = self.collections.values();
+        parts.map(|(part, _)| part.collection.clone()).collect()
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
-        let collections = self.source.collections();
-        let namespace = collections.into_iter().find(|c| c.uuid == uuid).map(|c| c.namespace);
-        let namespace = namespace.ok_or(SourceFault::Unknown(uuid))?;
-        let rows = self.source.rows(uuid, after).await?;
-        Ok(match self.routing.place(&namespace) {
-            CollectionPlacement::Sharded(table) => Box::new(OwnedRows {
-                rows,
-                table,
-                shard: &self.shard,
-                namespace,
-            }),
-            _ => rows,
-        })
+        let (part, table) = self.collections.get(&uuid).ok_or(SourceFault::Unknown(uuid))?;
+        owned_rows(part, table.as_deref(), after).await
     }
+}
+
+/// The documents of a part that its shard owns.
+pub(super) async fn owned_rows<'a>(
+    part: &'a Part<dyn Source>,
+    table: Option<&'a Table>,
+    after: Option<Bytes>,
+) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    let rows = part.data.rows(part.collection.uuid, after).await?;
+    Ok(match table {
+        Some(table) => Box::new(OwnedRows { rows, table, part }),
+        None => rows,
+    })
 }
 
 struct OwnedRows<'a> {
     rows: Box<dyn Rows + 'a>,
-    table: Arc<Table>,
-    shard: &'a str,
-    namespace: Namespace,
+    table: &'a Table,
+    part: &'a Part<dyn Source>,
 }
 
 #[async_trait]
 impl Rows for OwnedRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<crate::source::Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
         loop {
             let batch = self.rows.next_batch().await?;
             if batch.is_empty() {
@@ -82,10 +107,10 @@ impl Rows for OwnedRows<'_> {
             let mut own = Vec::with_capacity(batch.len());
             for row in batch {
                 let owner = self.table.owner(&row.doc).map_err(|e| SourceFault::Document {
-                    namespace: self.namespace.clone(),
+                    namespace: self.part.collection.namespace.clone(),
                     detail: e.to_string(),
                 })?;
-                if owner == Some(self.shard) {
+                if owner == Some(&self.part.shard) {
                     own.push(row);
                 }
             }

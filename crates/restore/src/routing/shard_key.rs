@@ -41,6 +41,11 @@ impl ShardKey {
             .map(|fields| ShardKey { fields })
     }
 
+    /// Whether the `_id` alone decides where a document is, so that no two shards own the same one.
+    pub fn is_only_id(&self) -> bool {
+        self.fields.iter().all(|field| field.path[0] == "_id")
+    }
+
     /// The key of a document.
     pub fn of_document(&self, document: &[u8]) -> Result<Vec<u8>, BsonFault> {
         let mut key = Vec::new();

@@ -2,8 +2,10 @@ use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
 use bson::{Binary, doc};
 use futures::executor::block_on;
-use headwater_model::CollectionUuid;
 
+use super::catalog::{Catalog, Part, bindings, deleted_rows};
+use super::history::{Change, Step, Watched, key_of};
+use super::operations::Operation;
 use super::*;
 use crate::source::{InMemoryCollections, PointInTimeCollection};
 
@@ -77,7 +79,7 @@ fn document(id: i32, k: i32) -> Document {
     doc! { "_id": id, "k": k }
 }
 
-fn shard(name: &str, routing: &Arc<Routing>) -> Owned {
+fn shard(name: &str) -> InMemoryCollections {
     let source = match name {
         "sh0" => [
             ("d.c", 7, vec![document(1, -1), document(2, 5)]),
@@ -96,12 +98,42 @@ fn shard(name: &str, routing: &Arc<Routing>) -> Owned {
             ("d.moved", 16, vec![document(1, 1), document(2, 2)]),
         ],
     };
-    let source = source
+    source
         .iter()
         .fold(InMemoryCollections::default(), |all, (namespace, number, documents)| {
             held(all, namespace, *number, documents)
-        });
-    Owned::new(name, Arc::new(source), routing.clone())
+        })
+}
+
+fn routing() -> Routing {
+    block_on(Routing::read(&config())).unwrap()
+}
+
+/// The catalog of two shards without a history.
+fn catalog(shards: [InMemoryCollections; 2]) -> Catalog<dyn Source> {
+    let shards = shards.into_iter().enumerate();
+    let shards: BTreeMap<String, Arc<dyn Source>> = shards
+        .map(|(n, data)| (format!("sh{n}"), Arc::new(data) as _))
+        .collect();
+    let local = shards.iter().flat_map(|(shard, data)| {
+        data.collections().into_iter().map(|collection| Part {
+            shard: shard.clone(),
+            data: data.clone(),
+            collection,
+        })
+    });
+    Catalog {
+        collections: Catalog::resolve(&routing(), local.collect()),
+        config: Arc::new(config()),
+        routing: routing(),
+        held: BTreeMap::new(),
+        doubts: Vec::new(),
+        shards,
+    }
+}
+
+fn at_rest() -> Catalog<dyn Source> {
+    catalog([shard("sh0"), shard("sh1")])
 }
 
 fn ids(source: &dyn Source, namespace: &str) -> Vec<i32> {
@@ -129,25 +161,18 @@ fn names(source: &dyn Source) -> Vec<String> {
 
 #[test]
 fn a_shard_owns_what_the_chunks_say_and_what_is_on_the_primary_shard() {
-    let routing = Arc::new(block_on(Routing::read(&config())).unwrap());
-    let (first, second) = (shard("sh0", &routing), shard("sh1", &routing));
+    let [first, second] = Owned::all(&at_rest()).try_into().ok().unwrap();
     assert_eq!(names(&first), ["admin.system.users", "d.c", "d.moved", "d.plain"]);
     assert_eq!(names(&second), ["admin.system.users", "d.c", "d.moved"]);
     assert_eq!((ids(&first, "d.moved"), ids(&second, "d.moved")), (vec![], vec![1, 2]));
     assert_eq!((ids(&first, "d.c"), ids(&second, "d.c")), (vec![1], vec![2, 3]));
     assert_eq!(ids(&first, "d.plain"), [1]);
-    assert_eq!(
-        routing.place(&Namespace::new("direct", "c")),
-        CollectionPlacement::Unknown
-    );
-    assert_eq!(routing.shards()["sh1"], "b/b:1");
+    assert_eq!(routing().shards()["sh1"], "b");
 }
 
 #[test]
 fn a_merged_cluster_has_every_document_once_and_goes_on_after_any_of_them() {
-    let routing = Arc::new(block_on(Routing::read(&config())).unwrap());
-    let shards = vec![shard("sh0", &routing), shard("sh1", &routing)];
-    let merged = Merged::new(Arc::new(config()), shards);
+    let merged = Merged::new(at_rest(), Repeats::Unnoticed);
     assert_eq!(names(&merged), ["admin.system.users", "d.c", "d.moved", "d.plain"]);
     assert_eq!(ids(&merged, "d.moved"), [1, 2]);
     assert_eq!(ids(&merged, "d.c"), [1, 2, 3]);
@@ -186,9 +211,102 @@ fn tables_that_are_not_understood_are_refused() {
 
 #[test]
 fn a_moved_collection_is_called_unsharded_although_it_has_a_chunk() {
-    let routing = block_on(Routing::read(&config())).unwrap();
-    let described = |name| routing.describe(&Namespace::new("d", name)).unwrap();
+    let catalog = at_rest();
+    let described = |name| catalog.collections[&Namespace::new("d", name)].distribution().unwrap();
     assert_eq!(described("moved"), "d.moved was unsharded, on sh1");
     assert_eq!(described("plain"), "d.plain was unsharded, on sh0");
     assert!(described("c").starts_with(r#"d.c was sharded by { "k": 1 };"#));
+}
+
+/// A shard with these collections of `d`, each with its UUID and one document that belongs on sh1.
+fn with(collections: &[(&str, u8)]) -> InMemoryCollections {
+    let add = |all, (name, uuid): &(&str, u8)| held(all, &format!("d.{name}"), *uuid, &[document(i32::from(*uuid), 5)]);
+    collections.iter().fold(InMemoryCollections::default(), add)
+}
+
+#[test]
+fn a_tracked_collection_is_found_by_its_uuid_whatever_has_its_name() {
+    let copy = format!("system.resharding.{}", bson::Uuid::from_bytes([70; 16]));
+    let unfinished = [("c", 70), (&*copy, 7), ("moved", 16)];
+    let merged = Merged::new(catalog([with(&unfinished), with(&unfinished)]), Repeats::Unnoticed);
+    assert_eq!(names(&merged), ["admin.system.users", "d.c", "d.moved"]);
+    assert_eq!(ids(&merged, "d.c"), [7]);
+}
+
+#[test]
+fn a_collection_without_one_of_its_parts_is_listed_and_cannot_be_read() {
+    let merged = Merged::new(
+        catalog([shard("sh0"), with(&[("c", 70), ("moved", 16)])]),
+        Repeats::Unnoticed,
+    );
+    let uuid = CollectionUuid([7; 16]);
+    let why = merged.collection(uuid).unwrap().incomplete.as_deref();
+    assert_eq!(why, Some("shard sh1 has chunks of it, but no collection with its UUID"));
+    assert!(block_on(merged.rows(uuid, None)).is_err());
+    assert_eq!(ids(&merged, "d.moved"), [16]);
+}
+
+fn step(at: u64, taken: &[(&str, u8)], given: Option<(&str, u8)>) -> Step {
+    let binding = |(name, uuid): (&str, u8)| (Namespace::new("d", name), CollectionUuid([uuid; 16]));
+    let change = Change::Bindings {
+        taken: taken.iter().copied().map(binding).collect(),
+        given: given.map(binding),
+    };
+    Step { at: Ts(at), change }
+}
+
+#[test]
+fn a_step_that_is_ahead_of_a_row_is_undone_with_everything_that_it_touched() {
+    let operation = Operation::of(&doc! { "_id": { "namespace": "d.c" } }).unwrap();
+    let begun = [(operation, Ts(5))];
+    let undone = |now: &[(&str, u8)], steps: &[Step]| {
+        let bound = bindings(&routing(), &with(now).collections(), steps, &begun).into_iter();
+        bound
+            .map(|(uuid, at)| (uuid.0[0], at.map(|at| at.0)))
+            .collect::<Vec<_>>()
+    };
+    let onto_x = step(10, &[("c", 7), ("x", 8)], Some(("x", 7)));
+    assert_eq!(
+        undone(&[("x", 7)], std::slice::from_ref(&onto_x)),
+        [(7, Some(9)), (8, Some(9))]
+    );
+    let back = step(20, &[("x", 7)], Some(("c", 7)));
+    assert_eq!(undone(&[("c", 7)], &[onto_x.clone(), back.clone()]), [(7, None)]);
+    assert_eq!(
+        undone(&[], &[onto_x, back, step(30, &[("c", 7)], None)]),
+        [(7, Some(29))]
+    );
+    assert_eq!(undone(&[], &[step(30, &[("untracked", 9)], None)]), []);
+    let of_no_operation = [step(3, &[("c", 7)], None), step(30, &[("moved", 16)], None)];
+    assert_eq!(undone(&[], &of_no_operation), []);
+}
+
+#[test]
+fn a_deleted_row_stays_in_force_until_its_primary_shard_has_followed() {
+    let name = Namespace::new("d", "gone");
+    let deleted = |at, watched| Step {
+        at: Ts(at),
+        change: Change::Deleted(watched, key_of(&name).unwrap()),
+    };
+    let in_force = |shard: &str, now: &[(&str, u8)], steps: &[Step]| {
+        let local = (shard, &with(now).collections()[..], steps);
+        deleted_rows(&routing(), local, &[deleted(20, Watched::Rows)], Ts(5)) == [(name.clone(), Ts(19))]
+    };
+    let there = [("gone", 30)];
+    assert!(in_force("sh0", &there, &[deleted(10, Watched::CriticalSections)]));
+    assert!(in_force("sh0", &[("new", 30)], &[step(10, &there, Some(("new", 30)))]));
+    assert!(!in_force("sh1", &there, &[]) && !in_force("sh0", &[], &[step(25, &there, None)]));
+    assert!(!in_force("sh0", &there, &[deleted(25, Watched::CriticalSections)]));
+    assert!(!in_force(
+        "sh0",
+        &[("gone", 31)],
+        &[step(25, &there, None), step(26, &[], Some(("gone", 31)))]
+    ));
+
+    let (mut now, mut earlier) = (routing(), routing());
+    let table = earlier.tables[&Namespace::new("d", "c")].clone();
+    earlier.tables.insert(name.clone(), table);
+    assert!(!now.hold(&name, &earlier), "another row has its UUID");
+    now.tables.clear();
+    assert!(now.hold(&name, &earlier) && now.binds(&name, CollectionUuid([7; 16])));
 }

@@ -1,0 +1,264 @@
+//! Resolves the catalog of an instant: for each name a UUID, a definition, and its parts on the shards. Pure.
+//!
+//! Members change the binding of a name to a UUID one after the other, some before the config servers commit and some after.
+//! So local names are never joined. Documents are always those of the instant; only bindings are held back until the cluster
+//! has switched. No rule knows the type of an operation.
+//!
+//! | rule | | where |
+//! |---|---|---|
+//! | 1 | A deleted row stays in force until the primary shard has followed. | [`deleted_rows`], [`Routing::hold`] |
+//! | 2 | An entry of a shard does not count while a row in force has a binding that it took away. | [`bindings`] |
+//! | 3 | A tracked collection is found by its UUID on each shard with chunks. | [`Catalog::resolve`] |
+//! | 4 | The other collections of the primary shard are the untracked ones. | [`Catalog::resolve`] |
+//! | 5 | A collection is incomplete if a shard has chunks and no part. | [`Catalog::resolve`] |
+//!
+//! Rule 2 loses no write, because a shard takes none for a name between its own step and the commit. Rule 3 needs no later
+//! entry, because the data of a new UUID are complete before a row names it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bson::Document;
+use headwater_model::{CollectionUuid, Namespace, Ts};
+
+use super::history::{Change, Step, Watched, key_of};
+use super::operations::Operation;
+use super::{Routing, Table, is_copy_of_resharding, is_output_in_progress};
+use crate::source::{PointInTimeCollection, Source};
+
+/// Rule 1: the rows that the config servers deleted after `since` and that a primary shard has not followed, each with the
+/// position before its deletion. `collections` and `steps` are those of the shard, `of_config` the steps of the config servers.
+pub fn deleted_rows(
+    routing: &Routing,
+    (shard, collections, steps): (&str, &[PointInTimeCollection], &[Step]),
+    of_config: &[Step],
+    since: Ts,
+) -> Vec<(Namespace, Ts)> {
+    let mut deletions = BTreeMap::new();
+    for step in of_config.iter().filter(|step| step.at > since) {
+        if let Change::Deleted(Watched::Rows, key) = &step.change {
+            deletions.insert(key, step);
+        }
+    }
+    let tracked: BTreeSet<_> = routing.rows().map(|(_, uuid)| uuid).collect();
+    let uuids: BTreeSet<_> = collections.iter().map(|one| one.uuid).collect();
+    let mut names: BTreeSet<_> = collections.iter().map(|one| &one.namespace).collect();
+    // The shard may have the collection under another name: MongoDB 6.0 deletes the old row of a rename before it inserts the
+    // new one.
+    for step in steps {
+        if let Change::Bindings { taken, .. } = &step.change {
+            let remain = taken
+                .iter()
+                .filter(|(_, uuid)| uuids.contains(uuid) && !tracked.contains(uuid));
+            names.extend(remain.map(|(name, _)| name));
+        }
+    }
+    names.retain(|name| routing.is_primary(shard, name) && !routing.tables.contains_key(name));
+    let in_force = names.into_iter().filter_map(|name| {
+        let key = key_of(name)?;
+        let deletion = deletions.get(&key)?;
+        let follows = |step: &Step| match &step.change {
+            // The name is free before or after this step.
+            Change::Bindings { taken, given } => {
+                taken.iter().any(|one| one.0 == *name) != given.as_ref().is_some_and(|one| one.0 == *name)
+            }
+            Change::Deleted(Watched::CriticalSections, released) => *released == key,
+            _ => false,
+        };
+        let has_followed = steps.iter().any(|step| step.at > deletion.at && follows(step));
+        (!has_followed).then(|| (name.clone(), deletion.before()))
+    });
+    in_force.collect()
+}
+
+impl Routing {
+    /// Rule 1: keeps a deleted row of `earlier` in force, unless another row has its UUID. Returns whether it did.
+    pub fn hold(&mut self, name: &Namespace, earlier: &Routing) -> bool {
+        let is_free = |table: &&Arc<Table>| self.rows().all(|(_, uuid)| uuid != table.uuid);
+        let table = earlier.tables.get(name).filter(is_free);
+        self.tables.extend(table.map(|table| (name.clone(), table.clone())));
+        table.is_some()
+    }
+}
+
+/// Rule 2: the collections of a shard without the steps that are ahead. Each has the position at which it is read, if that is
+/// not the instant itself. `begun` has the operations in progress, each with the position before its begin.
+pub fn bindings(
+    routing: &Routing,
+    collections: &[PointInTimeCollection],
+    steps: &[Step],
+    begun: &[(Operation, Ts)],
+) -> BTreeMap<CollectionUuid, Option<Ts>> {
+    let now = |one: &PointInTimeCollection| (one.uuid, (one.namespace.clone(), None));
+    let mut bound: BTreeMap<CollectionUuid, (Namespace, Option<Ts>)> = collections.iter().map(now).collect();
+    for step in steps.iter().rev() {
+        let Change::Bindings { taken, .. } = &step.change else {
+            continue;
+        };
+        // A binding that a later step gave back was taken by an operation that is over.
+        let is_missed = |(name, uuid): &(Namespace, CollectionUuid)| {
+            routing.binds(name, *uuid) && bound.get(uuid).is_none_or(|(has, _)| has != name)
+        };
+        // Nothing says that writes had stopped for any other step.
+        let is_own =
+            |(operation, since): &(Operation, Ts)| step.at > *since && taken.iter().any(|one| operation.names(&one.0));
+        if taken.iter().any(is_missed) && begun.iter().any(is_own) {
+            for (name, uuid) in taken {
+                bound.insert(*uuid, (name.clone(), Some(step.before())));
+            }
+        }
+    }
+    bound.into_iter().map(|(uuid, (_, at))| (uuid, at)).collect()
+}
+
+/// A collection of one shard.
+pub struct Part<D: ?Sized> {
+    /// The shard.
+    pub shard: String,
+    /// The shard at the position at which the collection is read.
+    pub data: Arc<D>,
+    /// The collection, under the name that it has there.
+    pub collection: PointInTimeCollection,
+}
+
+impl<D: ?Sized> Clone for Part<D> {
+    fn clone(&self) -> Self {
+        Part {
+            shard: self.shard.clone(),
+            data: self.data.clone(),
+            collection: self.collection.clone(),
+        }
+    }
+}
+
+/// A collection of the cluster.
+pub struct Resolved<D: ?Sized> {
+    /// Its name and UUID, the options of its first part, the indexes of all parts, and the sum of their counts.
+    pub definition: PointInTimeCollection,
+    /// Its chunks, if it is tracked.
+    pub table: Option<Arc<Table>>,
+    /// The parts that own documents, by the name of the shard.
+    pub parts: Vec<Part<D>>,
+    /// Why it must not be read, if it is incomplete.
+    pub incomplete: Option<String>,
+}
+
+/// The collections of users in a cluster at one instant. `D` is the data of one member at one position.
+pub struct Catalog<D: ?Sized> {
+    /// The config servers.
+    pub config: Arc<D>,
+    /// The rows in force.
+    pub routing: Routing,
+    /// The deleted rows among them, each with the config servers before its deletion.
+    pub held: BTreeMap<Namespace, Arc<D>>,
+    /// The shards.
+    pub shards: BTreeMap<String, Arc<D>>,
+    /// The collections.
+    pub collections: BTreeMap<Namespace, Resolved<D>>,
+    /// Why a collection may be missing.
+    pub doubts: Vec<String>,
+}
+
+impl<D: Source + ?Sized> Catalog<D> {
+    /// Rules 3 to 5. `local` has the collections of all shards after rule 2.
+    pub fn resolve(routing: &Routing, local: Vec<Part<D>>) -> BTreeMap<Namespace, Resolved<D>> {
+        let mut of_rows: BTreeMap<_, Vec<Part<D>>> = routing.rows().map(|(_, uuid)| (uuid, Vec::new())).collect();
+        let mut collections = BTreeMap::new();
+        for part in local {
+            let name = &part.collection.namespace;
+            if let Some(parts) = of_rows.get_mut(&part.collection.uuid) {
+                parts.push(part);
+            } else if routing.is_primary(&part.shard, name) && !is_copy_of_resharding(name) {
+                let resolved = Resolved {
+                    definition: part.collection.clone(),
+                    table: None,
+                    parts: vec![part],
+                    incomplete: None,
+                };
+                collections.insert(resolved.definition.namespace.clone(), resolved);
+            }
+        }
+        // A row replaces whatever else has its name.
+        for (name, table) in &routing.tables {
+            let parts = of_rows.remove(&table.uuid).unwrap_or_default();
+            collections.insert(name.clone(), tracked(name, table, parts));
+        }
+        collections.retain(|name, _| !is_output_in_progress(name));
+        collections
+    }
+
+    /// Marks what an operation names as incomplete, because its history is not stored.
+    pub fn lacks_history_of(&mut self, operation: &Operation) {
+        let why = format!("the {operation} was in progress, and the oplog since its begin is not stored");
+        for (_, resolved) in self.collections.iter_mut().filter(|(name, _)| operation.names(name)) {
+            resolved.incomplete = Some(why.clone());
+        }
+        self.doubts
+            .push(format!("{why}: a collection that it names may be missing"));
+    }
+}
+
+fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<D>>) -> Resolved<D> {
+    let owners = table.owners();
+    parts.retain(|part| owners.contains(part.shard.as_str()));
+    parts.sort_by(|a, b| a.shard.cmp(&b.shard));
+    let missing = owners
+        .iter()
+        .find(|owner| parts.iter().all(|part| part.shard != **owner));
+    let incomplete = match missing {
+        Some(shard) => Some(format!(
+            "shard {shard} has chunks of it, but no collection with its UUID"
+        )),
+        None => owners.is_empty().then(|| "it has no chunks".to_owned()),
+    };
+    let own = || parts.iter().map(|part| &part.collection);
+    let mut indexes: Vec<Document> = Vec::new();
+    for index in own().flat_map(|one| &one.indexes) {
+        if indexes.iter().all(|known| known.get("name") != index.get("name")) {
+            indexes.push(index.clone());
+        }
+    }
+    let definition = PointInTimeCollection {
+        namespace: name.clone(),
+        uuid: table.uuid,
+        options: own().next().map(|one| one.options.clone()).unwrap_or_default(),
+        indexes,
+        documents: own().map(|one| one.documents).sum(),
+        bytes: own().map(|one| one.bytes).sum(),
+        // Each shard may also hold documents that it does not own.
+        is_estimate: parts.len() > 1 || own().any(|one| one.is_estimate),
+    };
+    Resolved {
+        definition,
+        table: Some(table.clone()),
+        parts,
+        incomplete,
+    }
+}
+
+impl<D: ?Sized> Resolved<D> {
+    /// How it was distributed, for a user who restores it outside its cluster.
+    pub fn distribution(&self) -> Option<String> {
+        let name = &self.definition.namespace;
+        Some(match self.table.as_ref().filter(|table| !table.is_unsplittable) {
+            Some(table) => format!("{name} was sharded by {}; the restore does not shard it", table.key),
+            None => format!("{name} was unsharded, on {}", self.parts.first()?.shard),
+        })
+    }
+
+    /// A remark for each index that not all parts have in the same way.
+    pub fn uneven_indexes(&self) -> impl Iterator<Item = String> {
+        self.definition.indexes.iter().filter_map(|index| {
+            let with = self.parts.iter().filter(|part| part.collection.indexes.contains(index));
+            let shards: Vec<&str> = with.map(|part| part.shard.as_str()).collect();
+            (shards.len() < self.parts.len()).then(|| {
+                format!(
+                    "the index {} of {} is restored for all documents as it was on {}; other shards lacked it or had another one",
+                    index.get_str("name").unwrap_or_default(),
+                    self.definition.namespace,
+                    shards.join(", ")
+                )
+            })
+        })
+    }
+}
