@@ -225,7 +225,7 @@ asAdmin("collections load page by page, and a plan lists the first ones", async 
   await user.sees(counted(total - 50, "further collection"));
 });
 
-asAdmin("a loss at the source is shown, with the way to restore the dropped collection", async (user) => {
+asAdmin("a loss at the source is shown, with the way to restore the dropped database", async (user) => {
   await source.client.db("logs").dropDatabase();
   const loss = await eventually("the alert", async () =>
     (await servers.call<AlertView[]>("GET", "alerts")).find(({ kind }) => kind === "loss"),
@@ -234,7 +234,7 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped coll
   await user.sees(loss.text.replaceAll("`", ""));
   await user.page.locator("svg .loss").last().click();
   await user.sees(/× (drop|delete) in /, user.page.locator(".readout"));
-  await user.follow("Restore", user.row("logs.events", "drop"));
+  await user.follow("Restore", user.row("logs.*", "drop"));
   await user.next("What");
   assert.ok(await user.find("checkbox", "events").isChecked());
 });

@@ -81,7 +81,7 @@ function Progress({ restore }: { restore: RestoreView }) {
       <Notice tone="good">{state === "finished" && restore.left_out.length === 0 && "The restore is complete."}</Notice>
       <Notice tone={isRunning ? "warning" : "bad"}>{restore.error}</Notice>
       <Notice tone="warning">{!isArchive && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
-      <Remarks of={[...restore.left_out.map((text) => `The target refused ${text}`), ...restore.notes]} />
+      <Remarks of={[...restore.left_out.map((text) => `Left out: ${text}`), ...restore.notes]} />
       <Facts
         large
         of={{

@@ -28,16 +28,18 @@ export function ChangeSearch({ onSearch }: { onSearch: (request: ChangesRequest)
 
 export function Bursts({ bursts }: { bursts: Burst[] }) {
   const { name } = useDeployment();
-  function actions({ before, last, namespace, operation }: Burst) {
+  function actions({ before, last, namespace, is_database, operation }: Burst) {
     const link = (tab: string) =>
       deploymentLink(name, tab, { at: positionText(before), to: positionText(last), ns: namespace });
     // No link leads to a rewind: a burst may include the writes of applications, and it would take those back too.
     return (
       operation !== "create" && (
         <>
-          <a class="button" href={link("browse")}>
-            Browse
-          </a>
+          {!is_database && (
+            <a class="button" href={link("browse")}>
+              Browse
+            </a>
+          )}
           <a class="button" href={link("compare")}>
             Compare
           </a>

@@ -270,6 +270,9 @@ pub enum PastLine {
 pub struct Burst {
     /// The collection, by the name that it had then.
     pub namespace: String,
+    /// Whether a `dropDatabase` made the changes. `namespace` is then `DATABASE.*`, and `count` the number of collections.
+    #[serde(default)]
+    pub is_database: bool,
     /// The kind of change.
     pub operation: Operation,
     /// The new name, after a rename.

@@ -145,7 +145,10 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
     let losses = bursts
         .iter()
         .filter(|burst| matches!(burst.operation, Operation::Drop | Operation::Delete | Operation::Update));
-    let burst = losses.max_by_key(|burst| (burst.operation == Operation::Drop, burst.count))?;
+    let burst = losses.max_by_key(|burst| match burst.operation {
+        Operation::Drop => u64::MAX,
+        _ => burst.count,
+    })?;
     let (name, ns) = (&source.deployment, quoted(&burst.namespace));
     let (before, last) = (Ts::from(burst.before), Ts::from(burst.last));
     let commands = [
@@ -162,6 +165,7 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
     Some(format!(
         "For the {} in {ns} after {before}:\n{}",
         operation_name(burst.operation),
-        pairs(&commands)
+        // A query reads one collection.
+        pairs(&commands[usize::from(burst.is_database)..])
     ))
 }

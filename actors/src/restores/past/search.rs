@@ -51,6 +51,7 @@ impl Reading {
                 while let Some(event) = replay.next().await? {
                     bursts.add(event)?;
                 }
+                bursts.add_actions(replay.into_actions());
             }
         }
         let (found, left_out) = bursts.finish(request.limit.map_or(usize::MAX, |limit| limit as usize));
@@ -102,6 +103,9 @@ impl Reading {
                         }
                     };
                     versions.add(event.at, member, Some(event.operation), document.as_deref())?;
+                }
+                for (at, end) in replay.into_actions().ends_of_renames {
+                    looks.extend(looks.get(&at).copied().map(|operation| (end, operation)));
                 }
             }
         }

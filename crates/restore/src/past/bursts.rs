@@ -3,6 +3,8 @@
 //! Changes are counted per second, so that shards can be searched one after the other. A pause ends a burst. Steady
 //! traffic has no pauses, so a peak within it becomes a burst of its own, together with the second before and the second
 //! after: the peak may have begun and ended within them, and the instant before a burst must be free of it.
+//!
+//! The drops that one `dropDatabase` made are one burst, on whichever shards they are.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,12 +15,13 @@ use headwater_protocol::past::{Burst, ChangesRequest, Operation};
 use headwater_query::{Collation, Filter};
 
 use super::check_memory;
+use super::dropped_databases::DroppedDatabase;
 use super::query::parsed;
-use super::replay::{Event, Follow, Interest};
+use super::replay::{Actions, Event, Follow, Interest};
 use crate::naming::Namespaces;
 
 /// Changes further apart belong to different bursts. One statement on a busy server can stall for a few seconds.
-const PAUSE_SECONDS: u32 = 5;
+pub(super) const PAUSE_SECONDS: u32 = 5;
 /// Traffic is steady if it has changes in so many seconds; fewer give no usual rate.
 const STEADY_SECONDS: usize = 30;
 /// A peak has this many times the median rate, which ordinary fluctuation does not reach.
@@ -39,6 +42,27 @@ struct Span {
 }
 
 impl Span {
+    fn one(at: Ts) -> Span {
+        Span {
+            count: 1,
+            first: at,
+            last: at,
+        }
+    }
+
+    fn burst(self, (namespace, operation, renamed_to): &Kind) -> Burst {
+        Burst {
+            namespace: namespace.to_string(),
+            is_database: false,
+            operation: *operation,
+            renamed_to: renamed_to.as_ref().map(ToString::to_string),
+            count: self.count,
+            before: Ts(self.first.0.saturating_sub(1)).into(),
+            first: self.first.into(),
+            last: self.last.into(),
+        }
+    }
+
     fn join(self, other: Span) -> Span {
         Span {
             count: self.count + other.count,
@@ -52,6 +76,9 @@ impl Span {
 pub struct Bursts {
     filter: Option<Filter>,
     seconds: BTreeMap<Kind, BTreeMap<u32, Span>>,
+    /// Drops stay single until it is known which of them belong to a database.
+    drops: Vec<(Namespace, Ts)>,
+    actions: Actions,
     bytes: usize,
 }
 
@@ -73,6 +100,8 @@ impl Bursts {
             Bursts {
                 filter,
                 seconds: BTreeMap::new(),
+                drops: Vec::new(),
+                actions: Actions::default(),
                 bytes: 0,
             },
             interest,
@@ -84,27 +113,57 @@ impl Bursts {
         if !self.matches(&event)? {
             return Ok(());
         }
-        let one = Span {
-            count: 1,
-            first: event.at,
-            last: event.at,
-        };
-        let seconds = self
-            .seconds
-            .entry((event.namespace, event.operation, event.renamed_to))
-            .or_default();
-        match seconds.get_mut(&event.at.seconds()) {
-            Some(span) => *span = span.join(one),
-            None => {
-                self.bytes += if seconds.is_empty() { KIND_BYTES } else { COUNT_BYTES };
-                seconds.insert(event.at.seconds(), one);
-            }
+        if event.operation == Operation::Drop {
+            self.bytes += KIND_BYTES;
+            self.drops.push((event.namespace, event.at));
+        } else {
+            self.count((event.namespace, event.operation, event.renamed_to), event.at);
         }
         check_memory(
             self.bytes,
             "the changes",
             "narrow the search with --since, --ns or --op",
         )
+    }
+
+    /// Adds the actions of a replica set.
+    pub fn add_actions(&mut self, actions: Actions) {
+        self.actions.dropped_databases.extend(actions.dropped_databases);
+        self.actions.ends_of_renames.extend(actions.ends_of_renames);
+    }
+
+    fn count(&mut self, kind: Kind, at: Ts) {
+        let seconds = self.seconds.entry(kind).or_default();
+        match seconds.get_mut(&at.seconds()) {
+            Some(span) => *span = span.join(Span::one(at)),
+            None => {
+                self.bytes += if seconds.is_empty() { KIND_BYTES } else { COUNT_BYTES };
+                seconds.insert(at.seconds(), Span::one(at));
+            }
+        }
+    }
+
+    /// Counts the drops of single collections, and returns the bursts of the others.
+    fn take_dropped_databases(&mut self) -> Vec<Burst> {
+        // The primary shard comes first, since its operation begins before any other shard drops anything.
+        let mut databases = std::mem::take(&mut self.actions.dropped_databases);
+        databases.sort_by_key(|one| one.since);
+        let mut spans: BTreeMap<usize, Span> = BTreeMap::new();
+        for (name, at) in std::mem::take(&mut self.drops) {
+            let has_it = |one: &DroppedDatabase| one.db == name.db && (one.since..=one.last).contains(&at);
+            let Some(number) = databases.iter().position(has_it) else {
+                self.count((name, Operation::Drop, None), at);
+                continue;
+            };
+            let DroppedDatabase { first, last, .. } = databases[number];
+            let span = spans.entry(number).or_insert(Span { count: 0, first, last });
+            *span = span.join(Span::one(at));
+        }
+        let bursts = spans.into_iter().map(|(number, span)| Burst {
+            is_database: true,
+            ..span.burst(&(Namespace::new(&databases[number].db, "*"), Operation::Drop, None))
+        });
+        bursts.collect()
     }
 
     fn matches(&self, event: &Event) -> Result<bool, Refusal> {
@@ -119,32 +178,24 @@ impl Bursts {
 
     /// At most `limit` bursts, oldest first, and the number of those left out. Drops and renames are kept first, then the
     /// largest.
-    pub fn finish(&self, limit: usize) -> (impl Iterator<Item = Burst> + Send, usize) {
-        let mut all: Vec<(&Kind, Span)> = Vec::new();
+    pub fn finish(mut self, limit: usize) -> (Vec<Burst>, usize) {
+        let mut all = self.take_dropped_databases();
         for (kind, seconds) in &self.seconds {
             let seconds: Vec<Span> = seconds.values().copied().collect();
-            all.extend(grouped(&seconds).into_iter().map(|span| (kind, span)));
+            all.extend(grouped(&seconds).into_iter().map(|span| span.burst(kind)));
         }
-        all.sort_by_key(|(kind, span)| {
-            Reverse((
-                matches!(kind.1, Operation::Drop | Operation::Rename),
-                span.count,
-                span.first,
-            ))
+        for burst in &mut all {
+            let end = self.actions.ends_of_renames.get(&burst.last.into());
+            burst.last = end.map_or(burst.last, |end| (*end).into());
+        }
+        all.sort_by_key(|burst| {
+            let is_of_catalog = matches!(burst.operation, Operation::Drop | Operation::Rename);
+            Reverse((is_of_catalog, burst.count, burst.first))
         });
         let left_out = all.len().saturating_sub(limit);
         all.truncate(limit);
-        all.sort_by_key(|(kind, span)| (span.first, kind.1));
-        let bursts = all.into_iter().map(|((namespace, operation, renamed_to), span)| Burst {
-            namespace: namespace.to_string(),
-            operation: *operation,
-            renamed_to: renamed_to.as_ref().map(ToString::to_string),
-            count: span.count,
-            before: Ts(span.first.0.saturating_sub(1)).into(),
-            first: span.first.into(),
-            last: span.last.into(),
-        });
-        (bursts, left_out)
+        all.sort_by_key(|burst| (burst.first, burst.operation));
+        (all, left_out)
     }
 }
 

@@ -12,11 +12,13 @@
 pub mod bursts;
 pub mod dataset;
 pub mod diff;
+pub mod dropped_databases;
 mod json;
 pub mod listing;
 pub mod live;
 pub mod meter;
 pub mod query;
+mod renames;
 pub mod replay;
 pub mod rewind;
 pub mod scan;

@@ -1,7 +1,7 @@
 //! The changes in a stretch of oplog, one by one, as users made them: transactions when they commit, collections by the
 //! names that they had then, and nothing that a migration between shards wrote.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use headwater_head::{Collection, Head};
@@ -15,10 +15,15 @@ use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::Operation;
 use headwater_store::oplog_store::OplogReader;
 
+use super::dropped_databases::{DroppedDatabase, DroppedDatabases};
 use super::meter::Meter;
+use super::renames::Renames;
 use super::unreadable;
+use crate::definitions;
 use crate::materialize::{PointInTimeData, limit_memtable};
 use crate::naming::Namespaces;
+use crate::routing::history::Watched;
+use crate::routing::operations;
 
 /// The documents whose contents a replay follows. It follows them in every collection, since any may be renamed to a
 /// name that is searched.
@@ -60,6 +65,15 @@ pub struct Event {
     pub after: Option<Bytes>,
 }
 
+/// Actions of several entries. Their parts were events.
+#[derive(Debug, Default)]
+pub struct Actions {
+    /// The databases that were dropped.
+    pub dropped_databases: Vec<DroppedDatabase>,
+    /// In a cluster, an instant that shows a rename, by the instant of its event.
+    pub ends_of_renames: BTreeMap<Ts, Ts>,
+}
+
 /// A replay of one replica set.
 pub struct Replay<'a> {
     interest: &'a Interest,
@@ -76,6 +90,8 @@ pub struct Replay<'a> {
     visible_at: Option<Ts>,
     /// The effects of the current entry that are not applied yet.
     effects: VecDeque<Effect>,
+    databases: DroppedDatabases,
+    renames: Renames,
 }
 
 impl<'a> Replay<'a> {
@@ -98,6 +114,8 @@ impl<'a> Replay<'a> {
             position: head.applied(),
             visible_at: None,
             effects: VecDeque::new(),
+            databases: DroppedDatabases::default(),
+            renames: Renames::default(),
             head,
         }
     }
@@ -118,6 +136,14 @@ impl<'a> Replay<'a> {
                 true => self.read_slice().await?,
                 false => self.read_entry()?,
             }
+        }
+    }
+
+    /// The actions among the entries that took several of them.
+    pub fn into_actions(self) -> Actions {
+        Actions {
+            dropped_databases: self.databases.found,
+            ends_of_renames: self.renames.ends,
         }
     }
 
@@ -161,6 +187,10 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         self.visible_at = (!entry.from_migrate).then(|| commit_time(&entry).unwrap_or(entry.position.ts));
+        if entry.op == Op::Command && entry.command().is_ok_and(|command| command.name == b"dropDatabase") {
+            let name = String::from_utf8_lossy(entry.ns);
+            self.databases.end(name.trim_end_matches(".$cmd"), entry.position.ts);
+        }
         let mut effects = Vec::new();
         self.interpreter
             .interpret(&bytes, &mut effects)
@@ -183,6 +213,7 @@ impl<'a> Replay<'a> {
 
     async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, Refusal> {
         let (operation, uuid, key) = classify(&effect);
+        self.follow_actions(uuid, &effect);
         match (&self.interest.follow, key) {
             (Follow::Nothing, Some(_)) => return Ok(self.event(operation, uuid, &effect)),
             (Follow::Key(wanted), Some(key)) if key != wanted => return Ok(None),
@@ -203,6 +234,46 @@ impl<'a> Replay<'a> {
         };
         self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
         Ok(event.map(|event| Event { before, after, ..event }))
+    }
+
+    fn follow_actions(&mut self, uuid: CollectionUuid, effect: &Effect) {
+        let (at, is_operation) = (self.position.ts, |name| Watched::of(name) == Some(Watched::Operations));
+        let db = || {
+            self.head
+                .collection(uuid)
+                .map(|found| &found.namespace().db)
+                .into_iter()
+        };
+        match effect {
+            Effect::Put {
+                named,
+                doc,
+                inserted: true,
+                ..
+            } if is_operation(named) => {
+                let Some(operation) = definitions::decode(doc)
+                    .ok()
+                    .as_ref()
+                    .and_then(operations::Operation::of)
+                else {
+                    return;
+                };
+                operation
+                    .database_to_drop()
+                    .into_iter()
+                    .for_each(|db| self.databases.begin(db, at));
+                self.renames.begin(operation);
+            }
+            Effect::Delete { named, key, .. } if is_operation(named) => self.renames.end(key, at),
+            Effect::Drop { .. } => db().for_each(|db| self.databases.drop_collection(db, at)),
+            Effect::Create { namespace, .. } => self.databases.write(&namespace.db),
+            Effect::Rename { to, .. } => {
+                self.databases.write(&to.db);
+                self.renames.rename(to, at);
+            }
+            _ if self.databases.is_waiting() => db().for_each(|db| self.databases.write(db)),
+            _ => {}
+        }
     }
 
     /// The event of an effect that is not applied yet, if it is of interest.

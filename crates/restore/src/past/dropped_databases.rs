@@ -1,0 +1,108 @@
+//! Finds the drops that one `dropDatabase` made. Pure.
+//!
+//! Servers log the drop of each collection, and then the command. A replica set takes no other write for the database in
+//! between. A cluster does, but its primary shard logs the begin of the operation.
+
+use std::collections::BTreeMap;
+
+use headwater_model::Ts;
+
+use super::bursts::PAUSE_SECONDS;
+
+/// One `dropDatabase`, as one replica set logged it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DroppedDatabase {
+    /// Its name.
+    pub db: String,
+    /// No drop before this position belongs to it.
+    pub since: Ts,
+    /// The first drop of this replica set, which may be that of `system.views`.
+    pub first: Ts,
+    /// The entry of the command.
+    pub last: Ts,
+}
+
+#[derive(Default)]
+struct Run {
+    /// The begin of the operation, in a cluster.
+    begun: Option<Ts>,
+    /// The first and the last drop.
+    drops: Option<(Ts, Ts)>,
+}
+
+/// Follows the entries of one replica set.
+#[derive(Default)]
+pub(super) struct DroppedDatabases {
+    runs: BTreeMap<String, Run>,
+    pub found: Vec<DroppedDatabase>,
+}
+
+impl DroppedDatabases {
+    /// A shard begins to coordinate the drop of a database.
+    pub fn begin(&mut self, db: &str, at: Ts) {
+        let begun = Some(at);
+        self.runs.insert(db.to_owned(), Run { begun, drops: None });
+    }
+
+    /// A collection is dropped.
+    pub fn drop_collection(&mut self, db: &str, at: Ts) {
+        let run = self.runs.entry(db.to_owned()).or_default();
+        let goes_on = |(_, last): &(Ts, Ts)| run.begun.is_some() || at.seconds() - last.seconds() <= PAUSE_SECONDS;
+        run.drops = Some((run.drops.filter(goes_on).map_or(at, |(first, _)| first), at));
+    }
+
+    /// Whether [`DroppedDatabases::write`] can have an effect.
+    pub fn is_waiting(&self) -> bool {
+        !self.runs.is_empty()
+    }
+
+    /// Anything else changes in a database.
+    pub fn write(&mut self, db: &str) {
+        if self.runs.get(db).is_some_and(|run| run.begun.is_none()) {
+            self.runs.remove(db);
+        }
+    }
+
+    /// The command is logged.
+    pub fn end(&mut self, db: &str, at: Ts) {
+        let Some((db, Run { begun, drops })) = self.runs.remove_entry(db) else {
+            return;
+        };
+        self.found.extend(drops.map(|(first, _)| DroppedDatabase {
+            db,
+            since: begun.unwrap_or(first),
+            first,
+            last: at,
+        }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One entry in each second: `b`egin, `d`rop, `w`rite, `e`nd, or none. Returns the second of each first drop.
+    fn firsts(entries: &str) -> Vec<u32> {
+        let mut databases = DroppedDatabases::default();
+        for (second, entry) in (0..).zip(entries.chars()) {
+            let at = Ts::new(second, 1);
+            match entry {
+                'b' => databases.begin("d", at),
+                'd' => databases.drop_collection("d", at),
+                'w' => databases.write("d"),
+                'e' => databases.end("d", at),
+                _ => databases.write("other"),
+            }
+        }
+        databases.found.iter().map(|found| found.first.seconds()).collect()
+    }
+
+    #[test]
+    fn a_write_or_a_pause_ends_the_drops_unless_a_shard_coordinates_them() {
+        assert_eq!(firsts("dd.de"), [0]);
+        assert_eq!(firsts("dwdde"), [2]);
+        assert_eq!(firsts("d.......dde"), [8]);
+        assert_eq!(firsts("dbdw.......de"), [2]);
+        assert_eq!(firsts("ddewde.e"), [0, 4]);
+    }
+}
