@@ -7,7 +7,7 @@ use clap::Args;
 use headwater_agent::settings::SCANS_AT_ONCE;
 use headwater_config::keys as settings_keys;
 use headwater_model::DeploymentName;
-use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, ReplicaSetStatus, Status};
+use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
 use headwater_protocol::redact;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -144,8 +144,7 @@ impl Quickstart {
         ));
         let first = self.until_restorable(client, &mut progress).await;
         progress.end();
-        let set = first?;
-        let Some(range) = set.restorable else { return Ok(()) };
+        let (set, range) = first?;
         let took = began.elapsed().as_secs();
         eprintln!(
             "  first restorable point {}, after {took} s",
@@ -185,11 +184,12 @@ impl Quickstart {
         Ok(known)
     }
 
-    async fn until_restorable(&self, client: &Client, progress: &mut Progress) -> Outcome<ReplicaSetStatus> {
+    async fn until_restorable(&self, client: &Client, progress: &mut Progress) -> Outcome<(ReplicaSetStatus, Range)> {
         let mut display = ShownProgress::default();
         let began = Instant::now();
         loop {
             let status: Status = client.get("/api/v1/status").await?;
+            let mut first = None;
             for set in status
                 .replica_sets
                 .iter()
@@ -198,9 +198,15 @@ impl Quickstart {
                 display.new_lines(set).iter().for_each(|line| progress.say(line));
                 let (done, total) = set.scan.map_or((0, 0), |scan| (scan.bytes, scan.bytes_estimated));
                 progress.show(set.phase.text(), done, total);
-                if set.restorable.is_some() && set.phase == Phase::Complete {
-                    return Ok(set.clone());
-                }
+                first = first.or(set
+                    .restorable
+                    .filter(|_| set.phase == Phase::Complete)
+                    .map(|range| (set, range)));
+            }
+            if let Some((set, own)) = first
+                && let Some(range) = self.restorable(client, own).await?
+            {
+                return Ok((set.clone(), range));
             }
             // Many alerts pass by themselves while everything starts, and would only frighten the user.
             let alerts = if began.elapsed() < QUIET {
@@ -211,6 +217,16 @@ impl Quickstart {
             display.alerts(alerts).iter().for_each(|line| progress.say(line));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// What can be restored of the deployment once one replica set has a range. A sharded cluster needs all its members.
+    async fn restorable(&self, client: &Client, of_set: Range) -> Outcome<Option<Range>> {
+        let path = format!("/api/v1/deployments/{}", self.name);
+        if client.get::<DeploymentView>(&path).await?.kind != "sharded cluster" {
+            return Ok(Some(of_set));
+        }
+        let mut timeline: Timeline = client.get(&format!("{path}/timeline")).await?;
+        Ok(timeline.whole_cluster.pop())
     }
 }
 

@@ -204,13 +204,10 @@ fn instant(view: &SnapshotView) -> String {
 fn taken_text(view: &SnapshotView) -> String {
     let deployment = view.replica_set.deployment();
     if view.complete {
-        let source = match view.members.first() {
-            Some(member) => member.to_string(),
-            None => deployment.to_string(),
-        };
         return format!(
-            "{}\nnext: headwater restore {source} --at snapshot:{} --to-dir ./dump",
+            "{}\nnext: headwater restore {} --at snapshot:{} --to-dir ./dump",
             show_text(view),
+            restored_as(view),
             view.id
         );
     }
@@ -318,10 +315,19 @@ pub fn retention_reason(view: &SnapshotView) -> String {
     }
 }
 
-/// Snapshots as a table.
+/// The name by which a snapshot is restored: that of the cluster, or of the one member that it has.
+fn restored_as(view: &SnapshotView) -> String {
+    match view.is_of_member {
+        true => view.replica_set.to_string(),
+        false => view.replica_set.deployment().to_string(),
+    }
+}
+
+/// Snapshots as a table. That of a sharded cluster has one column more, since its members also have snapshots of their own.
 pub fn list_text(views: &[SnapshotView]) -> String {
+    let is_cluster = views.iter().any(|view| view.is_of_member || !view.members.is_empty());
     let row = |view: &SnapshotView| {
-        vec![
+        let cells = [
             view.id.to_string(),
             state_name(view).to_owned(),
             view.at.map_or_else(
@@ -331,9 +337,11 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             bytes(view.logical_bytes),
             bytes(view.stored_bytes),
             expires(view),
-        ]
+        ];
+        cells.into_iter().chain(is_cluster.then(|| restored_as(view))).collect()
     };
-    let header = ["snapshot", "state", "point in time", "data", "new", "expires"];
+    let mut header = vec!["snapshot", "state", "point in time", "data", "new", "expires"];
+    header.extend(is_cluster.then_some("of"));
     let mut text = table(&header, views.iter().map(row).collect(), "There is no snapshot yet.");
     for view in views {
         let remarks = [

@@ -66,6 +66,7 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         kept_because: Vec::new(),
         damaged: None,
         members: checkpoint.members.keys().filter_map(member).collect(),
+        is_of_member: false,
         possibly_inconsistent: None,
         differed_until: None,
         waits_for: waits_for(checkpoint),

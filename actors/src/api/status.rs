@@ -230,6 +230,7 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
             .damage_of(set, id)
             .map(|(object, damage)| format!("{object}: {}", damage.detail)),
         members: Vec::new(),
+        is_of_member: snapshot.checkpoint.is_none() && headwater_cluster::sharding::member_of(state, set).is_some(),
         possibly_inconsistent: snapshot.possibly_inconsistent.clone(),
         differed_until: image
             .and_then(|image| state.repair_after(set, image.incarnation, image.at.ts))

@@ -308,6 +308,9 @@ pub struct SnapshotView {
     /// For a snapshot of a sharded cluster: the replica sets that it shows at one cluster time. Otherwise empty.
     #[serde(default)]
     pub members: Vec<ReplicaSetId>,
+    /// Whether it has only one member of a sharded cluster, such as after its initial sync. It cannot restore the cluster.
+    #[serde(default)]
+    pub is_of_member: bool,
     /// Why the data of its replica sets may not fit together, for people; `null` if it does.
     #[serde(default)]
     pub possibly_inconsistent: Option<String>,
