@@ -67,8 +67,13 @@ impl Cluster {
 
     /// Starts another shard and adds it to the cluster.
     pub async fn add_shard(&mut self, env: &TestEnvironment) -> Result<()> {
+        self.start_shard(env).await?;
+        self.join(&self.shards[self.shards.len() - 1]).await
+    }
+
+    /// Starts another shard without adding it.
+    pub async fn start_shard(&mut self, env: &TestEnvironment) -> Result<()> {
         let shard = env.replica_set(shard(&self.spec, self.shards.len())).await?;
-        self.join(&shard).await?;
         self.shards.push(shard);
         Ok(())
     }

@@ -37,18 +37,26 @@ impl Restored {
             headwater
                 .json(&["restore", &source, "--at", at, "--to-dir", &dir, "--yes"])
                 .await?;
-            for db in std::fs::read_dir(&own)? {
-                let db = db?;
-                if !db.file_type()?.is_dir() {
-                    continue;
-                }
-                for file in std::fs::read_dir(db.path())? {
-                    let file = file?.path();
-                    let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                    if let Some(collection) = name.strip_suffix(".bson") {
-                        let ns = format!("{}.{collection}", db.file_name().to_string_lossy());
-                        files.insert((shard.clone(), ns), file);
-                    }
+            let dumped = Restored::in_folder(&own)?.files.into_iter();
+            files.extend(dumped.map(|((_, ns), file)| ((shard.clone(), ns), file)));
+        }
+        Ok(Restored { files })
+    }
+
+    /// One dump, as the shard with the empty name.
+    pub fn in_folder(folder: &Path) -> Result<Restored> {
+        let mut files = BTreeMap::new();
+        for db in std::fs::read_dir(folder)? {
+            let db = db?;
+            if !db.file_type()?.is_dir() {
+                continue;
+            }
+            for file in std::fs::read_dir(db.path())? {
+                let file = file?.path();
+                let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+                if let Some(collection) = name.strip_suffix(".bson") {
+                    let ns = format!("{}.{collection}", db.file_name().to_string_lossy());
+                    files.insert((String::new(), ns), file);
                 }
             }
         }
@@ -82,7 +90,8 @@ impl Restored {
     }
 }
 
-fn documents(file: &Path) -> Result<Vec<Document>> {
+/// The documents in a file of a dump.
+pub fn documents(file: &Path) -> Result<Vec<Document>> {
     let bytes = std::fs::read(file)?;
     let mut rest = bytes.as_slice();
     let mut documents = Vec::new();

@@ -2,6 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
+use headwater_tests::bank::observe::position;
+use headwater_tests::bank::restored::instant;
 use headwater_tests::mongos::Mongos;
 use headwater_tests::{Cluster, Headwater, TestEnvironment, until};
 use mongodb::Client;
@@ -140,6 +142,20 @@ async fn a_cluster_comes_back(version: &str, has_config_shard: bool) -> Result<(
         compared.as_array().is_some_and(|all| all.iter().all(is_equal)),
         "{compared:#}"
     );
+    // The operation that makes the instant before this drop whole is known from the oplog only.
+    run(client, "shop", doc! { "drop": "accounts" }).await?;
+    let counted = until("the instant before the drop", || async {
+        snapshot(&headwater).await?;
+        let found = headwater
+            .json(&["changes", "default", "--op", "drop", "--ns", "shop.accounts"])
+            .await?;
+        let Some(at) = position(&found["bursts"][0]["before"]) else {
+            return Ok(None);
+        };
+        let query = ["query", "default", "shop.accounts", "--at", &instant(at), "--count"];
+        headwater.json(&query).await.map(Some)
+    });
+    assert_eq!(counted.await?["count"], 39);
     headwater.json(&["deployment", "stop", "default"]).await?;
     drop((mongos, cluster));
 
