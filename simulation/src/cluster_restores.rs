@@ -7,8 +7,10 @@ use headwater_model::{SnapshotId, Ts};
 use headwater_protocol::admin::{At, Position, Range, SnapshotView, Timeline};
 use rand::Rng;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
+use crate::mongo::catalog;
 use crate::mongo::set::{self, Role};
 use crate::mutants::{self, Mutant};
 use crate::names::deployment;
@@ -22,6 +24,9 @@ use crate::world::World;
 /// takes two minutes.
 const SEALED_WITHIN: Duration = Duration::from_secs(300);
 
+/// How many steps of operations on the catalog are restored. A run has about forty, and half of them leave the shards different.
+const STEPS: usize = 6;
+
 /// Restores all members at one of the instants that are offered for the whole cluster.
 pub async fn some(world: &World, at: usize, timeline: &Timeline, rng: &mut StdRng, must: bool) {
     let snapshots: Vec<&SnapshotView> = checkpoints(timeline).collect();
@@ -32,6 +37,26 @@ pub async fn some(world: &World, at: usize, timeline: &Timeline, rng: &mut StdRn
         let range = timeline.whole_cluster[rng.gen_range(0..timeline.whole_cluster.len())];
         let time = time(world, range, rng);
         either(world, at, At::Position(time.into()), rng, must).await;
+    }
+}
+
+/// Restores the cluster right after some of the steps by which a shard follows an operation on the catalog.
+pub async fn inside_operations(world: &World, timeline: &Timeline, rng: &mut StdRng) {
+    let (mut steps, commands) = (Vec::new(), format!("{}.$cmd", catalog::DB));
+    for set in world.parts.oracle.sets() {
+        let oplog = &set::lock(set).oplog;
+        let entries = (1..=oplog.count()).filter_map(|count| oplog.entry(count));
+        let of_catalog = entries.filter(|entry| entry.bytes.get_str("ns").is_ok_and(|ns| ns == commands));
+        steps.extend(of_catalog.map(|entry| entry.at.ts));
+    }
+    let is_offered = |at: &Ts| {
+        let mut ranges = timeline.whole_cluster.iter();
+        ranges.any(|range| (Ts::from(range.from)..=Ts::from(range.to)).contains(at))
+    };
+    steps.retain(is_offered);
+    let chosen: Vec<Ts> = steps.choose_multiple(rng, STEPS).copied().collect();
+    for at in chosen {
+        merged(world, 0, At::Position(at.into()), true).await;
     }
 }
 
@@ -123,6 +148,7 @@ pub async fn merged(world: &World, at: usize, wanted: At, must: bool) {
     let had_new_initial_sync = world.parts.sets().iter().any(|(id, _)| oracle.had_new_initial_sync(id));
     let may_be_undecided = world.rotten.get() || had_new_initial_sync;
     let request = UserRequest::Restore(name, None, wanted);
+    let must = must && has_history(world, at, instant).await;
     let Some(archive) = user_actions::granted(world, at, request, instant, (must, may_be_undecided)).await else {
         return;
     };
@@ -136,6 +162,22 @@ pub async fn merged(world: &World, at: usize, wanted: At, must: bool) {
         },
         Err(differs) => oracle.report(differs),
     }
+}
+
+/// Whether every instant since the begin of the operation on the catalog that is in progress is offered. If not, its
+/// collection may be rejected.
+async fn has_history(world: &World, at: usize, instant: Ts) -> bool {
+    let begin = world.parts.oracle.sets().get(1).and_then(|primary| {
+        let oplog = &set::lock(primary).oplog;
+        let now = oplog.count_at(instant);
+        let coordinators = oplog.named("config", catalog::COORDINATORS, now)?;
+        let idle = (0..=now).rfind(|count| oplog.documents(coordinators, *count, 0).next().is_none())?;
+        (idle < now).then(|| oplog.position(idle + 1).ts)
+    });
+    let Some(begin) = begin else { return true };
+    let timeline = user_actions::timeline(world, at).await;
+    let mut ranges = timeline.iter().flat_map(|timeline| &timeline.whole_cluster);
+    ranges.any(|range| Ts::from(range.from) < begin && instant <= Ts::from(range.to))
 }
 
 /// The position two seconds earlier.

@@ -342,6 +342,7 @@ async fn restores_of_cluster(world: &World, timeline: &Timeline) {
     for _ in 0..SAMPLES / 2 {
         cluster_restores::some(world, 0, timeline, &mut rng, true).await;
     }
+    cluster_restores::inside_operations(world, timeline, &mut world.parts.rng("steps")).await;
     for snapshot in cluster_restores::checkpoints(timeline).rev().take(CHECKPOINTS) {
         cluster_restores::whole(world, 0, At::Snapshot(snapshot.id.clone()), true).await;
         cluster_restores::merged(world, 0, At::Snapshot(snapshot.id.clone()), true).await;

@@ -28,7 +28,7 @@ struct Trace {
 const TAIL: usize = 60;
 
 /// Every mark. If a set of seeds does not reach one of them, it has not tested what the mark stands for.
-pub const MARKS: [&str; 77] = [
+pub const MARKS: [&str; 81] = [
     "agent killed",
     "agent: request timed out",
     "checkpoint: given up",
@@ -36,6 +36,7 @@ pub const MARKS: [&str; 77] = [
     "clock set",
     "cut: all members restored",
     "cut: cluster restored as one",
+    "cut: cluster restored while its shards differ",
     "cut: in the middle of a migration",
     "cut: transaction committed past it",
     "cut: transaction prepared by then, aborted",
@@ -83,6 +84,9 @@ pub const MARKS: [&str; 77] = [
     "source: member restarted",
     "source: migration",
     "source: migration given up",
+    "source: sharded collection dropped",
+    "source: sharded collection renamed",
+    "source: collection resharded",
     "source: note written",
     "source: oplog truncated",
     "source: prepared transaction",

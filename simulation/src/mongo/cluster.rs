@@ -2,7 +2,7 @@
 //!
 //! One program plays every router, coordinator and balancer. It acts only on majority-committed data, and passes cluster
 //! times on as real servers do, so that a cause always has an earlier cluster time than its effect. Transfers are in
-//! [`super::transfer`], migrations in [`super::migration`].
+//! [`super::transfer`], migrations in [`super::migration`], and drops, renames and reshardings in [`super::catalog`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use headwater_model::{CollectionUuid, Ts};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::catalog::Catalog;
 use super::migration::{Deletion, Migration};
 use super::operations::{Place, write};
 use super::oplog::binary;
@@ -41,6 +42,8 @@ pub struct ClusterDraw {
     pub migrate_s: Option<u32>,
     /// The mean number of milliseconds between two exchanges of the cluster time by otherwise unrelated members.
     pub gossip_ms: u32,
+    /// Whether a sharded collection is dropped, renamed and resharded.
+    pub changes_catalog: bool,
 }
 
 /// The initial balance of an account.
@@ -67,6 +70,7 @@ impl ClusterDraw {
             aborts: [0, 10, 30][rng.gen_range(0..3)],
             migrate_s: [None, Some(3), Some(12)][rng.gen_range(0..3)],
             gossip_ms: [100, 2000, 20_000][rng.gen_range(0..3)],
+            changes_catalog: rng.gen_bool(0.5),
         })
     }
 
@@ -100,6 +104,7 @@ pub struct Cluster {
     pub(super) transfers: Vec<Transfer>,
     pub(super) migration: Option<Migration>,
     pub(super) deletions: Vec<Deletion>,
+    catalog: Option<Catalog>,
     pub(super) rng: StdRng,
 }
 
@@ -145,15 +150,20 @@ impl Cluster {
             }
         }
         let shared = |mongo| Arc::new(parking_lot::Mutex::new(mongo));
+        let (config, shards): (Shared, Vec<Shared>) = (shared(config), shards.into_iter().map(shared).collect());
+        let sets = std::iter::once(&config).chain(&shards).cloned().collect();
         Cluster {
+            catalog: draw
+                .changes_catalog
+                .then(|| Catalog::new(sets, StdRng::seed_from_u64(seed("catalog")))),
             draw: draw.clone(),
             bank: Place {
                 ns: "bank.accounts".to_owned(),
                 uuid,
                 key: &["k", "_id"],
             },
-            config: shared(config),
-            shards: shards.into_iter().map(shared).collect(),
+            config,
+            shards,
             routing,
             settings,
             coordinators,
@@ -190,6 +200,9 @@ impl Cluster {
         self.carry_transfers();
         self.carry_migration();
         self.carry_deletions();
+        if let Some(catalog) = &mut self.catalog {
+            catalog.tick(goes_on);
+        }
     }
 
     /// Ends transactions inside single shards, which no coordinator ends.
@@ -202,9 +215,12 @@ impl Cluster {
         }
     }
 
-    /// Whether no transfer, migration or deletion is in progress.
+    /// Whether no transfer, migration, deletion or change of the catalog is in progress.
     pub fn is_idle(&self) -> bool {
-        self.transfers.is_empty() && self.migration.is_none() && self.deletions.is_empty()
+        self.transfers.is_empty()
+            && self.migration.is_none()
+            && self.deletions.is_empty()
+            && self.catalog.as_ref().is_none_or(Catalog::is_idle)
     }
 
     /// Two replica sets exchange their cluster times.

@@ -4,6 +4,7 @@
 //! The model shares no code with the product. It defines the meaning of an entry a second time, in a simple way, so that a
 //! restore can be compared with the state of the model at that instant.
 
+pub mod catalog;
 pub mod cluster;
 pub mod connect;
 pub mod migration;

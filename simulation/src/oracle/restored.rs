@@ -1,16 +1,17 @@
 //! Checks that a restore has exactly what the source had at that instant: collections, documents, options, indexes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document};
 use bytes::Bytes;
-use headwater_model::{Namespace, Ts};
+use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_restore::dump::{ArchiveParser, Event};
 
 use super::consistency;
 use crate::mongo::oplog::Meta;
-use crate::mongo::{Mongo, set};
+use crate::mongo::{Mongo, catalog, set};
 use crate::mutants::{self, Mutant};
+use crate::trace;
 
 /// A restore that differs from the source.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -92,6 +93,9 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
             owner == Some(&shard.name)
         };
         for (namespace, mut contents) in wanted(&shard, Instant::Cluster(at)) {
+            if namespace.db == catalog::DB && namespace != bank() {
+                continue;
+            }
             if namespace == bank() && !mutants::is(Mutant::MergedWithOrphans) {
                 contents.documents.retain(is_own);
             }
@@ -101,8 +105,61 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
             *known = contents;
         }
     }
+    all.extend(changing(config, shards, at));
     let differs = |what: String| RestoreMismatch { at, what };
     compare_all(archive, &all).map_err(differs)
+}
+
+/// The collection that is dropped, renamed and resharded. It has the name and the UUID of its row, or else those on the primary
+/// shard, and every document that any shard was given under that UUID.
+fn changing(config: &set::Shared, shards: &[set::Shared], at: Ts) -> Option<(Namespace, Contents)> {
+    let of_row = |name: &&'static str| {
+        let config = set::lock(config);
+        let (rows, ns) = (
+            config.oplog.named("config", "collections", config.oplog.count())?,
+            format!("{}.{name}", catalog::DB),
+        );
+        let rows = config.oplog.documents_at(rows, at);
+        let row = rows.values().find(|row| row.get_str("_id").is_ok_and(|id| id == ns))?;
+        let Bson::Binary(uuid) = row.get("uuid")? else {
+            return None;
+        };
+        Some((*name, CollectionUuid(uuid.bytes[..].try_into().ok()?)))
+    };
+    let of_primary = |name: &&'static str| {
+        let primary = set::lock(shards.first()?);
+        Some((
+            *name,
+            primary.oplog.named(catalog::DB, name, primary.oplog.count_at(at))?,
+        ))
+    };
+    let names = || catalog::NAMES.iter();
+    let (name, uuid) = names().find_map(of_row).or_else(|| names().find_map(of_primary))?;
+    let (mut whole, mut local_names) = (Contents::default(), BTreeSet::new());
+    for shard in shards {
+        let shard = set::lock(shard);
+        let now = shard.oplog.count_at(at);
+        local_names.insert(shard.oplog.meta(uuid, now).map(|meta| meta.name.clone()));
+        let last = (0..=now)
+            .rev()
+            .find_map(|count| Some((count, shard.oplog.meta(uuid, count)?)));
+        let Some((count, meta)) = last else { continue };
+        let mut part = contents(
+            meta,
+            shard
+                .oplog
+                .documents(uuid, count, 0)
+                .map(|(_, document)| document)
+                .collect(),
+        );
+        part.documents.append(&mut whole.documents);
+        part.documents.sort();
+        whole = part;
+    }
+    if local_names.len() > 1 && !whole.documents.is_empty() {
+        trace::mark("cut: cluster restored while its shards differ");
+    }
+    Some((Namespace::new(catalog::DB, name), whole))
 }
 
 fn bank() -> Namespace {
@@ -167,9 +224,9 @@ fn compare(namespace: &Namespace, wanted: &Contents, found: &Contents) -> Result
     }
 }
 
-/// Of the cluster's own collections, only its settings are restored for users.
+/// Of the cluster's own collections, only its settings are restored for users. The copy of a resharding is not.
 fn is_restored(meta: &Meta) -> bool {
-    meta.db != "config" || meta.name == "settings"
+    (meta.db != "config" || meta.name == "settings") && !meta.name.starts_with("system.resharding.")
 }
 
 fn wanted(source: &Mongo, at: Instant) -> BTreeMap<Namespace, Contents> {
@@ -178,28 +235,32 @@ fn wanted(source: &Mongo, at: Instant) -> BTreeMap<Namespace, Contents> {
         count -= 1;
     }
     let collections = source.oplog.collections(count).filter(|(_, meta)| is_restored(meta));
-    let contents = collections.map(|(uuid, meta)| {
+    let all = collections.map(|(uuid, meta)| {
         let documents: Vec<&Document> = match at {
             Instant::Entry(_) => source.oplog.documents(uuid, count, 0).map(|(_, d)| d).collect(),
             Instant::Cluster(at) | Instant::Member(at) => source.oplog.documents_at(uuid, at).into_values().collect(),
         };
-        let mut contents = Contents {
-            options: canonical(&Bson::Document(meta.options.clone())),
-            indexes: meta
-                .indexes
-                .iter()
-                .map(|index| canonical(&Bson::Document(index.clone())))
-                .collect(),
-            documents: documents
-                .into_iter()
-                .filter_map(|d| bson::serialize_to_vec(d).ok())
-                .collect(),
-        };
-        contents.indexes.sort();
-        contents.documents.sort();
-        (Namespace::new(&meta.db, &meta.name), contents)
+        (Namespace::new(&meta.db, &meta.name), contents(meta, documents))
     });
-    contents.collect()
+    all.collect()
+}
+
+fn contents(meta: &Meta, documents: Vec<&Document>) -> Contents {
+    let mut contents = Contents {
+        options: canonical(&Bson::Document(meta.options.clone())),
+        indexes: meta
+            .indexes
+            .iter()
+            .map(|index| canonical(&Bson::Document(index.clone())))
+            .collect(),
+        documents: documents
+            .into_iter()
+            .filter_map(|d| bson::serialize_to_vec(d).ok())
+            .collect(),
+    };
+    contents.indexes.sort();
+    contents.documents.sort();
+    contents
 }
 
 fn canonical(value: &Bson) -> String {
