@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
-use headwater_tests::{Headwater, LogWatch, ReplicaSet, S3, TestEnvironment, s3, until};
+use headwater_tests::{Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, S3, TestEnvironment, s3, until};
 use serde_json::Value;
 
 use crate::shop::{self, change, held, is_restored, protect};
@@ -124,6 +125,82 @@ async fn without_the_right_to_read_the_state_says_so() -> Result<()> {
 #[ignore = "repeats a test for another right"]
 async fn without_the_right_to_list_the_state_says_so() -> Result<()> {
     is_named_and_passes("list").await
+}
+
+/// The commands that use the store, through a daemon or by themselves.
+const COMMANDS: [&str; 22] = [
+    "status",
+    "timeline default",
+    "snapshot take default --wait",
+    "snapshot list default",
+    "snapshot delete default SNAPSHOT --yes",
+    "hold add default --at latest --reason test",
+    "groom run default",
+    "verify data default --full",
+    "verify source default",
+    "proof run default --at latest",
+    "query shop.orders --count",
+    "changes default",
+    "history shop.orders --id 20",
+    "diff default --from BEFORE --to latest",
+    "restore default --at latest --to-dir FOLDER",
+    "restore default --at latest --to-uri TARGET --drop --yes",
+    "rewind default --ns shop.orders --to BEFORE --to-uri SOURCE --dry-run",
+    "timeline --store STORE",
+    "snapshot list --store STORE",
+    "query shop.orders --count --store STORE",
+    "restore default --at latest --to-dir FOLDER --store STORE",
+    "cluster recover --store STORE --dir FOLDER --dry-run",
+];
+/// A command that runs for longer may be waiting for the store, and gets the right back.
+const DENIED_FOR: Duration = Duration::from_secs(8);
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs every command once for each right"]
+async fn without_a_right_every_command_succeeds_or_names_it() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("do not allow this");
+    let (source, service) = (shop::source(&env).await?, S3::start().await?);
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    for denied in ["get", "list", "put", "delete"] {
+        let (front, is_denied) = denying(&service, denied).await?;
+        let store = s3::uri(front.port(), denied);
+        let mut headwater = env.headwater()?.with_store(&store);
+        protect(&mut headwater, &source, &[]).await?;
+        let before = change(&headwater, &source).await?;
+        let snapshot = headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+        for command in COMMANDS {
+            change(&headwater, &source).await?;
+            let folder = env.new_folder("output")?;
+            let value = |word| match word {
+                "SNAPSHOT" => snapshot["id"].as_str().unwrap_or_default().to_owned(),
+                "BEFORE" => before.clone(),
+                "FOLDER" => folder.display().to_string(),
+                "SOURCE" => source.uri(),
+                "TARGET" => target.uri(),
+                "STORE" => store.clone(),
+                word => str::to_owned(word),
+            };
+            is_denied.store(true, Ordering::SeqCst);
+            let mut running = std::pin::pin!(headwater.run(command.split(' ').map(value)));
+            let early = tokio::time::timeout(DENIED_FOR, &mut running).await;
+            is_denied.store(false, Ordering::SeqCst);
+            let ended = match early {
+                Ok(ended) => ended?,
+                Err(_) => running.await?,
+            };
+            // Only a command that tidies up needs the right to delete.
+            let may_fail = denied != "delete" || command.starts_with("groom");
+            let is_named = format!("{ended:?}").contains("do not allow this");
+            ensure!(
+                ended.code == 0 || may_fail && is_named,
+                "{command} without {denied}: {ended:?}"
+            );
+        }
+        backs_up(&env, &headwater, &source).await?;
+        headwater.json(&["verify", "data", "default", "--full"]).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
