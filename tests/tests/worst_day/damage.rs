@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use headwater_tests::damage::{flip, objects};
 use headwater_tests::verification::{comes_back, set_of};
-use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment};
+use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, until};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -20,6 +20,17 @@ async fn flip_a_block(headwater: &mut Headwater) -> Result<()> {
         len / 2
     })?;
     headwater.start_daemon().await
+}
+
+/// Waits until the store alone has so many snapshots, and returns its URI. The catalog is written a moment after each change.
+async fn store_with(headwater: &Headwater, snapshots: usize) -> Result<String> {
+    let store = format!("file:{}", headwater.node_folder().join("store").display());
+    until("the snapshots to be in the catalog", || async {
+        let listed = headwater.json(&["snapshot", "list", "--store", &store]).await;
+        Ok((listed.unwrap_or_default()[snapshots - 1]["complete"] == true).then_some(()))
+    })
+    .await?;
+    Ok(store)
 }
 
 async fn finds_damage(headwater: &Headwater) -> Result<()> {
@@ -133,12 +144,12 @@ async fn a_damaged_last_slice_costs_no_earlier_instant() -> Result<()> {
     protect(&mut headwater, &source, &[]).await?;
     let (at, whole) = (change(&headwater, &source).await?, held(&source).await?);
     change(&headwater, &source).await?;
+    let store = store_with(&headwater, 1).await?;
     headwater.daemon()?.kill()?;
     let mut slices = objects(&headwater, "/oplog/")?;
     slices.retain(|path| path.parent().is_some_and(|folder| folder.ends_with("0000000000000001")));
     flip(slices.iter().max().context("no slices")?, |len| len / 2)?;
 
-    let store = format!("file:{}", headwater.node_folder().join("store").display());
     let (read, found) = dumped(&env, &headwater, &["--at", &at, "--store", &store]).await?;
     ensure!(
         found == whole && read.stderr.contains("cannot be continued"),
@@ -167,10 +178,7 @@ async fn without_a_daemon_nothing_is_skipped_that_an_earlier_snapshot_and_the_op
     change(&headwater, &source).await?;
     headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
     change(&headwater, &source).await?;
-    let store = format!("file:{}", headwater.node_folder().join("store").display());
-    let has_two = |listed: &serde_json::Value| listed.get(1).map(drop);
-    let list = ["snapshot", "list", "--store", &store];
-    headwater.until("a catalog with both snapshots", &list, has_two).await?;
+    let store = store_with(&headwater, 2).await?;
     headwater.daemon()?.kill()?;
     for pack in objects(&headwater, "/blocks/")?
         .iter()
@@ -241,11 +249,11 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
             headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
         }
     }
+    let store = store_with(&headwater, 3).await?;
     headwater.agent()?.kill()?;
     headwater.daemon()?.stop().await?;
     let (node, whole) = (headwater.node_folder(), env.path().join("whole"));
     std::fs::rename(&node, &whole)?;
-    let store = format!("file:{}", node.join("store").display());
 
     let seeds = if std::env::var_os("HEADWATER_LONG").is_some() {
         45
