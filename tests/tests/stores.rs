@@ -47,7 +47,9 @@ async fn s3_conforms() -> Result<()> {
 #[ignore = "installs SeaweedFS"]
 async fn seaweedfs_conforms() -> Result<()> {
     let service = s3::SeaweedFs::start().await?;
-    Ok(conformance::check(&opener(&s3::uri(service.port, "some/prefix"), None)?).await?)
+    // SeaweedFS lets the writers of one name queue at a lock, and with 32 of them one waits for more than a minute. In the
+    // product each daemon is one writer.
+    Ok(conformance::check_with_writers(&opener(&s3::uri(service.port, "some/prefix"), None)?, 8).await?)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -52,10 +52,15 @@ fn same<T: PartialEq + std::fmt::Debug>(promise: &'static str, found: T, expecte
 
 /// Runs the whole suite.
 pub async fn check(open: Open<'_>) -> Outcome {
+    check_with_writers(open, 32).await
+}
+
+/// Runs the whole suite, with so many concurrent writers of one name.
+pub async fn check_with_writers(open: Open<'_>, writers: u8) -> Outcome {
     let store = open().await.keeps("an empty store opens")?;
     an_object_reads_back(&store).await?;
     put_new_never_replaces(&store).await?;
-    one_of_many_put_new_wins(&store).await?;
+    one_of_many_put_new_wins(&store, writers).await?;
     put_replaces_whole(&store).await?;
     ranges_are_exact(&store).await?;
     listings_are_complete_and_sorted(&store).await?;
@@ -103,11 +108,11 @@ async fn put_new_never_replaces(store: &Store) -> Outcome {
     same(P, store.get("new/a").await.keeps(P)?, Bytes::from_static(b"first"))
 }
 
-async fn one_of_many_put_new_wins(store: &Store) -> Outcome {
-    const P: &str = "of 32 concurrent put_new exactly one is Created, and its bytes stay";
+async fn one_of_many_put_new_wins(store: &Store, writers: u8) -> Outcome {
+    const P: &str = "of concurrent put_new exactly one is Created, and its bytes stay";
     for round in 0..8 {
         let key = format!("race/{round}");
-        let writers = (0..32_u8).map(|n| store.put_new(&key, vec![n; 1000].into()));
+        let writers = (0..writers).map(|n| store.put_new(&key, vec![n; 1000].into()));
         let outcomes = join_all(writers)
             .await
             .into_iter()
