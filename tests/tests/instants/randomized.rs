@@ -38,7 +38,8 @@ const LONG: [Case; 10] = [
     (DropIndex, Sharded, Absent),
     (Modify, Sharded, Absent),
 ];
-const FROM_8_0: [Case; 3] = [
+const FROM_8_0: [Case; 4] = [
+    (RenameToOtherDatabase, Tracked, Untracked),
     (MoveCollection, Untracked, Absent),
     (Unshard, Sharded, Absent),
     (ConvertToCapped, Tracked, Absent),

@@ -7,7 +7,7 @@
 //! | rule | | where |
 //! |---|---|---|
 //! | 1 | A deleted row stays in force until the primary shard has followed. | [`deleted_rows`], [`Routing::hold`] |
-//! | 2 | An entry of a shard does not count while a row in force has a binding that it took away. | [`bindings`] |
+//! | 2 | An entry of a shard does not count while a row in force has a binding that it took away, or while it has filled the target of an operation whose source still has its row. | [`bindings`] |
 //! | 3 | A tracked collection is found by its UUID on each shard with chunks. | [`Catalog::resolve`] |
 //! | 4 | The other collections of the primary shard are the untracked ones. | [`Catalog::resolve`] |
 //! | 5 | A collection is incomplete if a shard has chunks and no part. | [`Catalog::resolve`] |
@@ -92,17 +92,33 @@ pub fn bindings(
     let now = |one: &PointInTimeCollection| (one.uuid, (one.namespace.clone(), None));
     let mut bound: BTreeMap<CollectionUuid, (Namespace, Option<Ts>)> = collections.iter().map(now).collect();
     for step in steps.iter().rev() {
-        let Change::Bindings { taken, .. } = &step.change else {
+        let Change::Bindings { taken, given } = &step.change else {
             continue;
         };
         // A binding that a later step gave back was taken by an operation that is over.
         let is_missed = |(name, uuid): &(Namespace, CollectionUuid)| {
             routing.binds(name, *uuid) && bound.get(uuid).is_none_or(|(has, _)| has != name)
         };
-        // Nothing says that writes had stopped for any other step.
-        let is_own =
-            |(operation, since): &(Operation, Ts)| step.at > *since && taken.iter().any(|one| operation.names(&one.0));
-        if taken.iter().any(is_missed) && begun.iter().any(is_own) {
+        // A rename to another database gives its target a new UUID, and so takes no binding from the row of its source.
+        let is_early = |operation: &Operation| {
+            let has_row = |name: &Namespace| routing.tables.contains_key(name);
+            let is_released = |name: &Namespace| {
+                let release = key_of(name).map(|key| Change::Deleted(Watched::CriticalSections, key));
+                steps
+                    .iter()
+                    .any(|later| later.at > step.at && Some(&later.change) == release.as_ref())
+            };
+            operation.source().as_ref().is_some_and(has_row)
+                && given
+                    .as_ref()
+                    .is_some_and(|(name, _)| operation.names(name) && !has_row(name) && !is_released(name))
+        };
+        // Only for the steps of an operation in progress is it known that writes had stopped.
+        let is_ahead = |(operation, since): &(Operation, Ts)| {
+            let is_own = taken.iter().any(|one| operation.names(&one.0));
+            step.at > *since && (is_own && taken.iter().any(is_missed) || is_early(operation))
+        };
+        if begun.iter().any(is_ahead) {
             for (name, uuid) in taken {
                 bound.insert(*uuid, (name.clone(), Some(step.before())));
             }

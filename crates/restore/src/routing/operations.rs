@@ -70,6 +70,11 @@ impl Operation {
         !KEEP_BINDINGS.contains(&self.kind.as_str())
     }
 
+    /// The collection that it is about.
+    pub(super) fn source(&self) -> Option<Namespace> {
+        Namespace::parse(self.names.first()?)
+    }
+
     /// The database that it drops, if it does.
     pub fn database_to_drop(&self) -> Option<&str> {
         self.names

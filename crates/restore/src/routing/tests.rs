@@ -257,7 +257,7 @@ fn step(at: u64, taken: &[(&str, u8)], given: Option<(&str, u8)>) -> Step {
 
 #[test]
 fn a_step_that_is_ahead_of_a_row_is_undone_with_everything_that_it_touched() {
-    let operation = Operation::of(&doc! { "_id": { "namespace": "d.c" } }).unwrap();
+    let operation = Operation::of(&doc! { "_id": { "namespace": "d.c" }, "to": "d.far" }).unwrap();
     let begun = [(operation, Ts(5))];
     let undone = |now: &[(&str, u8)], steps: &[Step]| {
         let bound = bindings(&routing(), &with(now).collections(), steps, &begun).into_iter();
@@ -277,6 +277,9 @@ fn a_step_that_is_ahead_of_a_row_is_undone_with_everything_that_it_touched() {
         [(7, Some(29))]
     );
     assert_eq!(undone(&[], &[step(30, &[("untracked", 9)], None)]), []);
+    let copied = step(30, &[("tmp", 40), ("far", 41)], Some(("far", 40)));
+    let now = [("c", 7), ("far", 40)];
+    assert_eq!(undone(&now, &[copied]), [(7, None), (40, Some(29)), (41, Some(29))]);
     let of_no_operation = [step(3, &[("c", 7)], None), step(30, &[("moved", 16)], None)];
     assert_eq!(undone(&[], &of_no_operation), []);
 }
