@@ -181,7 +181,7 @@ async fn a_time_series_has_all_its_buckets_at_every_step_of_its_drop() -> Result
             .await?;
     }
     router
-        .admin(doc! { "moveChunk": buckets, "find": { "meta": 4 }, "to": "sh1" })
+        .admin(doc! { "moveChunk": buckets, "find": { "meta": 4 }, "to": "sh1", "_waitForDelete": true })
         .await?;
     let headwater = protected(&env, &cluster).await?;
     let begin = router.level().await?;
