@@ -11,6 +11,7 @@
 use bson::Document;
 use headwater_head::Head;
 use headwater_model::limits;
+use headwater_restore::routing::Shards;
 use headwater_restore::routing::operations::{COORDINATORS, Operation};
 
 use crate::base::worker::Fault;
@@ -44,7 +45,7 @@ const SHARDS: &str = "shards";
 /// Describes what a document stands for; `None` if it does no harm.
 fn describe(collection: &str, document: &Document, members: &[&str]) -> Option<String> {
     if collection == SHARDS {
-        let set = document.get_str("host").ok()?.split('/').next()?;
+        let set = Shards::set_of(document.get_str("host").ok()?);
         return (!members.contains(&set)).then(|| format!("addition of the shard {set}"));
     }
     let operation = Operation::of(document).filter(Operation::needs_history)?;

@@ -153,6 +153,17 @@ pub trait Source: Send + Sync {
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault>;
 }
 
+/// All documents of the collection with a name; `None` if there is none.
+pub(crate) async fn rows_by_name<'a>(
+    source: &'a (impl Source + ?Sized),
+    name: &Namespace,
+) -> Result<Option<Box<dyn Rows + 'a>>, SourceFault> {
+    match source.collections().into_iter().find(|one| one.namespace == *name) {
+        Some(found) => source.rows(found.uuid, None).await.map(Some),
+        None => Ok(None),
+    }
+}
+
 /// The most views that are read, to bound memory; each is a document of some hundred bytes.
 const VIEWS_MAX: usize = 100_000;
 

@@ -13,7 +13,7 @@ use crate::load::features::{Release, release};
 use crate::load::{LoadFault, Target, batch, documents::duplicates};
 use crate::routing::catalog::Catalog;
 use crate::routing::{is_copy_of_resharding, uuid_in};
-use crate::source::{Source, SourceFault};
+use crate::source::{Source, SourceFault, rows_by_name};
 
 /// The tables in the order of writing. Shards come last, because only then the tables are complete. Servers create everything
 /// else in `config` themselves.
@@ -52,10 +52,9 @@ pub(super) async fn write(
 
 async fn copy(config: &dyn Source, table: &str, change: &mut Change<'_>, to: &Target) -> Result<(), LoadFault> {
     let namespace = Namespace::new("config", table);
-    let Some(found) = config.collections().into_iter().find(|c| c.namespace == namespace) else {
+    let Some(mut rows) = rows_by_name(config, &namespace).await? else {
         return Ok(());
     };
-    let mut rows = config.rows(found.uuid, None).await?;
     loop {
         let rows = rows.next_batch().await?;
         if rows.is_empty() {

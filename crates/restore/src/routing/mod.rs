@@ -33,7 +33,7 @@ use headwater_oplog::raw::BsonFault;
 use headwater_protocol::agent::Refusal;
 
 use crate::definitions;
-use crate::source::{Source, SourceFault};
+use crate::source::{Source, SourceFault, rows_by_name};
 
 pub use merged::{Merged, Repeats};
 pub use owned::Owned;
@@ -80,12 +80,17 @@ pub struct Shards {
 }
 
 impl Shards {
+    /// The name of the replica set in the field `host` of a shard: `set/host:port,host:port`.
+    pub fn set_of(host: &str) -> &str {
+        host.split('/').next().unwrap_or_default()
+    }
+
     /// Reads them from the config servers.
     pub async fn read(config: &(impl Source + ?Sized)) -> Result<Shards, RoutingFault> {
         let mut shards = Shards::default();
         for shard in documents(config, "shards").await? {
             let host = text(&shard, "host", "config.shards")?;
-            let set = host.split('/').next().unwrap_or_default().to_owned();
+            let set = Shards::set_of(&host).to_owned();
             shards.sets.insert(text(&shard, "_id", "config.shards")?, set);
             let changed = shard.get_timestamp("topologyTime").ok();
             shards.changed = shards.changed.max(changed.map(|at| Ts::new(at.time, at.increment)));
@@ -300,10 +305,9 @@ async fn each(
     mut take: impl FnMut(Document) -> Result<(), RoutingFault> + Send,
 ) -> Result<(), RoutingFault> {
     let namespace = Namespace::new("config", collection);
-    let Some(found) = config.collections().into_iter().find(|c| c.namespace == namespace) else {
+    let Some(mut rows) = rows_by_name(config, &namespace).await? else {
         return Ok(());
     };
-    let mut rows = config.rows(found.uuid, None).await?;
     loop {
         let batch = rows.next_batch().await?;
         if batch.is_empty() {
