@@ -4,8 +4,8 @@
 //! of a large catalog. The record is a BSON document:
 //!
 //! `{db, coll, options: {…}, indexes: [{…}], mixedSchema: true, nextPlace: int64, layers: [{id: Binary(32),
-//! level: int32, records: int64, bytes: int64, last: Binary, plain: bool}]}`, layers bottom first. `mixedSchema` is
-//! usually missing.
+//! level: int32, records: int64, bytes: int64, last: Binary, plain: bool}], amount: [documents, bytes]}`, layers bottom first.
+//! `mixedSchema` is usually missing. `amount` is there from feature level 3 on, unless the layers are settled.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use headwater_model::{BlockId, CollectionUuid, Namespace, limits};
 use headwater_store::blocks::Blocks;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::{Definition, Layer};
+use crate::collection::{Amount, Definition, Layer};
 use crate::error::HeadError;
 use crate::tree::{Cursor, Root, TreeWriter};
 
@@ -30,6 +30,8 @@ struct StoredCollection {
     mixed_schema: bool,
     next_place: i64,
     layers: Vec<StoredLayer>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    amount: Option<(u64, u64)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,6 +106,7 @@ fn encode(definition: &Definition) -> Result<Vec<u8>, String> {
                 plain: layer.plain,
             })
             .collect(),
+        amount: definition.amount.map(|amount| (amount.documents, amount.bytes)),
     };
     bson::serialize_to_vec(&stored).map_err(|e| e.to_string())
 }
@@ -131,6 +134,7 @@ fn decode(key: &[u8], value: &[u8]) -> Result<Definition, String> {
             .collect(),
         mixed_schema: stored.mixed_schema,
         next_place: u64::try_from(stored.next_place).map_err(|_| format!("{uuid}: a place is negative"))?,
+        amount: stored.amount.map(|(documents, bytes)| Amount { documents, bytes }),
         layers: stored.layers.into_iter().map(layer).collect::<Result<_, _>>()?,
     })
 }
@@ -179,6 +183,10 @@ mod tests {
             plain: n.is_multiple_of(2),
         };
         Definition {
+            amount: n.is_multiple_of(2).then_some(Amount {
+                documents: n.into(),
+                bytes: 9,
+            }),
             uuid: CollectionUuid(uuid),
             namespace: Namespace::new("db", format!("c{n}")),
             options: bson::serialize_to_vec(&bson::doc! { "capped": true, "size": 4096 })

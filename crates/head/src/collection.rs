@@ -47,6 +47,9 @@ pub struct Collection {
     pub(crate) tally: Option<Tally>,
     /// About how many documents it has, counted from the oplog.
     pub(crate) documents: u64,
+    /// What its stack holds, counted from the oplog; `None` after a change whose effect on that is not known. See
+    /// [`Collection::amount`].
+    pub(crate) running: Option<Amount>,
     /// Whether it is included in [`crate::live::Live`].
     pub(crate) is_live: bool,
     /// Unique within the head, and renewed when the collection is cleared. The result of a job for another generation
@@ -60,6 +63,44 @@ pub struct Collection {
     /// Lost subtrees that scans and lookups take for empty, while their ranges are read from the source again. A change that
     /// no longer fits its document then gives no document. Set only during a call; see [`crate::Head::as_if_without`].
     pub(crate) omitted: Option<Arc<BTreeSet<BlockId>>>,
+}
+
+/// How many documents a collection has, and about how many bytes of BSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amount {
+    /// Documents.
+    pub documents: u64,
+    /// Bytes.
+    pub bytes: u64,
+}
+
+impl Amount {
+    /// That of the bottom layer, which is all of a settled stack.
+    pub(crate) fn of_bottom(layers: &[Layer], capped: bool) -> Amount {
+        let (documents, bytes) = layers
+            .first()
+            .map_or((0, 0), |layer| (layer.root.records, layer.root.bytes));
+        Amount {
+            documents,
+            bytes: document_bytes(documents, bytes, capped),
+        }
+    }
+
+    /// After the insert of a document of this length.
+    pub(crate) fn plus(self, bytes: usize) -> Amount {
+        Amount {
+            documents: self.documents + 1,
+            bytes: self.bytes + bytes as u64,
+        }
+    }
+
+    /// After a deletion. The size of that document is not known without reading it, so the average is used.
+    pub(crate) fn minus_one(self) -> Amount {
+        Amount {
+            documents: self.documents.saturating_sub(1),
+            bytes: self.bytes - self.bytes / self.documents.max(1),
+        }
+    }
 }
 
 /// The sum of changes to documents that are only counted.
@@ -92,6 +133,8 @@ pub struct Definition {
     pub next_place: u64,
     /// Its layers, bottom first.
     pub layers: Vec<Layer>,
+    /// What the layers hold, if they are not settled and it is known.
+    pub amount: Option<Amount>,
 }
 
 impl Definition {
@@ -106,6 +149,7 @@ impl Definition {
             mixed_schema: false,
             next_place: 0,
             layers: Vec::new(),
+            amount: None,
         }
     }
 }
@@ -120,10 +164,15 @@ impl Collection {
             mixed_schema,
             next_place,
             layers,
+            amount,
         } = definition;
         Collection {
             capped: is_capped(&options),
-            documents: layers.iter().map(|layer| layer.root.records).sum(),
+            documents: amount.map_or_else(
+                || layers.iter().map(|layer| layer.root.records).sum(),
+                |known| known.documents,
+            ),
+            running: amount,
             is_live: false,
             uuid,
             namespace,
@@ -151,6 +200,7 @@ impl Collection {
             mixed_schema: self.mixed_schema,
             next_place: self.next_place,
             layers: self.layers.clone(),
+            amount: self.amount(),
         }
     }
 
@@ -209,7 +259,16 @@ impl Collection {
 
     /// Bytes of BSON in the bottom layer.
     pub fn bytes(&self) -> u64 {
-        layer_bytes(self.layers.first(), self.capped)
+        Amount::of_bottom(&self.layers, self.capped).bytes
+    }
+
+    /// What it holds, if that is known without reading a document. It is exact whenever the collection is settled, so an error
+    /// of the running count does not last.
+    pub(crate) fn amount(&self) -> Option<Amount> {
+        match self.is_settled() {
+            true => Some(Amount::of_bottom(&self.layers, self.capped)),
+            false => self.running,
+        }
     }
 
     /// Its layers, bottom first.
@@ -217,8 +276,10 @@ impl Collection {
         &self.layers
     }
 
-    /// Adds a record of a document. Returns by how many bytes the memory grew.
-    pub(crate) fn put(&mut self, key: Bytes, record: Record) -> Result<isize, DiffFault> {
+    /// Adds a record of a document. `running` is the collection's amount with it, if that is known. Returns by how many bytes the
+    /// memory grew.
+    pub(crate) fn put(&mut self, key: Bytes, record: Record, running: Option<Amount>) -> Result<isize, DiffFault> {
+        self.running = running;
         let before = self.active.bytes();
         self.active.put(key, record)?;
         let grown = self.active.bytes() as isize - before as isize;
@@ -282,11 +343,6 @@ pub(crate) fn stack_is_settled(layers: &[Layer]) -> bool {
         [only] => only.plain,
         _ => false,
     }
-}
-
-/// Bytes of BSON in a plain layer.
-pub(crate) fn layer_bytes(layer: Option<&Layer>, capped: bool) -> u64 {
-    layer.map_or(0, |layer| document_bytes(layer.root.records, layer.root.bytes, capped))
 }
 
 /// Bytes of BSON in whole documents: their values without the type byte, and without the 8 bytes of the place if

@@ -77,6 +77,8 @@ pub struct Head {
     memory: usize,
     next_generation: u64,
     broken: bool,
+    /// See [`Head::count_for_images`].
+    stores_amounts: bool,
     /// Collections that entries changed and that are not here; see [`Head::take_unknown`].
     unknown: UnknownCollections,
     /// See [`Head::take_unknown_options`].
@@ -118,6 +120,7 @@ impl Head {
             memory: 0,
             next_generation: 0,
             broken: false,
+            stores_amounts: false,
             unknown: UnknownCollections::default(),
             unknown_options: BTreeSet::new(),
             doubts: Doubts::default(),
@@ -409,7 +412,7 @@ impl Head {
         if let Some(changes) = pending {
             record = stack::compose(uuid, &key.0, record, changes)?;
         }
-        let put = collection.put(key.0.clone(), record);
+        let put = collection.put(key.0.clone(), record, None);
         let grown = put.map_err(|fault| HeadError::Change {
             collection: uuid,
             key,

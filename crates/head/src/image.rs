@@ -13,7 +13,7 @@ use headwater_store::blocks::Blocks;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{self, StoredRoot};
-use crate::collection::{Definition, is_capped, layer_bytes};
+use crate::collection::{Amount, Definition, is_capped, stack_is_settled};
 use crate::error::HeadError;
 use crate::flush::{FlushJob, FlushResult};
 use crate::tree::{Cursor, Root, TreeWriter};
@@ -49,8 +49,8 @@ pub struct Image {
     pub open_transactions: Option<Root>,
 }
 
-/// Counts of an image's content. Exact for collections that are one plain layer. Otherwise only the bottom layer is
-/// counted, not the changes above it.
+/// Counts of an image's content. A collection of several layers adds its running count. Before feature level 3 images had
+/// none, and count only its bottom layer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// Collections.
@@ -159,6 +159,12 @@ impl ImageJob {
                 definitions[at].layers.extend(layer.clone());
             }
         }
+        for settled in definitions
+            .iter_mut()
+            .filter(|definition| stack_is_settled(&definition.layers))
+        {
+            settled.amount = None;
+        }
         image.totals = totals(&definitions);
         image.catalog = catalog::write(&blocks, &definitions).await?;
         image.open_transactions = write_entries(&blocks, &open_entries).await?;
@@ -169,11 +175,12 @@ impl ImageJob {
 
 pub(crate) fn totals(definitions: &[Definition]) -> Totals {
     definitions.iter().fold(Totals::default(), |totals, definition| {
-        let bottom = definition.layers.first();
+        let of_bottom = || Amount::of_bottom(&definition.layers, is_capped(&definition.options));
+        let amount = definition.amount.unwrap_or_else(of_bottom);
         Totals {
             collections: totals.collections + 1,
-            documents: totals.documents + bottom.map_or(0, |layer| layer.root.records),
-            bytes: totals.bytes + layer_bytes(bottom, is_capped(&definition.options)),
+            documents: totals.documents + amount.documents,
+            bytes: totals.bytes + amount.bytes,
         }
     })
 }

@@ -9,8 +9,8 @@ use crate::collection::Collection;
 
 /// Databases, collections and documents that users made.
 ///
-/// The count of documents starts from the collection's layers, without reading any document. So a document that was
-/// changed since the last compaction counts twice at first. Documents of capped collections are not counted, since the
+/// The count of documents starts from what the image stores. In an image from before feature level 3, a document that
+/// was changed since the last compaction counts twice at first. Documents of capped collections are not counted, since the
 /// server removes them by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Live {

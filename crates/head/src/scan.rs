@@ -155,7 +155,7 @@ impl Lookup {
         collection.omitted.clone_from(&of.omitted);
         for table in of.frozen.iter().map(Arc::as_ref).chain([&of.active]) {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
-                let put = collection.put(key.0.clone(), record);
+                let put = collection.put(key.0.clone(), record, None);
                 put.map_err(|fault| HeadError::Change {
                     collection: of.uuid(),
                     key: key.clone(),

@@ -5,7 +5,7 @@ use headwater_oplog::collection::Capped;
 use headwater_oplog::record::ResolvedRecord;
 
 use super::Head;
-use crate::collection::{Collection, document_bytes};
+use crate::collection::{Amount, Collection, document_bytes};
 use crate::error::HeadError;
 use crate::merge::Step;
 use crate::scan;
@@ -41,7 +41,7 @@ impl Head {
     /// Counts a collection's documents, without reading those that did not change since its bottom layer was written.
     ///
     /// `documents` is exact, unless reading the changes would take too long ([`limits::COUNT_CHANGES_MAX`]) or
-    /// meets a lost block. Of a whole capped collection it always is, and `bytes` too.
+    /// meets a lost block: then it is the running count of inserts and deletions. Of a whole capped collection it always is, and `bytes` too.
     /// If a head only counts the documents and does not keep them,
     /// `bytes` is an estimate, and so is `documents` if a capped collection lost some without a log entry.
     pub async fn count(&self, uuid: CollectionUuid) -> Result<Count, HeadError> {
@@ -77,19 +77,43 @@ impl Head {
         let tables = collection.frozen.iter().map(|table| table.len()).sum::<usize>() + collection.active.len();
         let newer = layers.iter().skip(usize::from(has_bottom));
         let changes = newer.map(|layer| layer.root.records).sum::<u64>() + tables as u64;
-        let estimate = Count {
-            documents: collection.documents(),
-            bytes: collection.bytes(),
+        let estimate = |Amount { documents, bytes }| Count {
+            documents,
+            bytes,
             is_exact: false,
         };
-        if changes > limits::COUNT_CHANGES_MAX && !collection.is_capped() {
-            return Ok(estimate);
+        let is_long = changes > limits::COUNT_CHANGES_MAX && !collection.is_capped();
+        match collection.amount() {
+            Some(running) if is_long => Ok(estimate(running)),
+            running => match self.count_merged(collection, has_bottom).await {
+                // The loss matters to a reader of those documents only.
+                Err(error) if error.is_loss() => Ok(estimate(
+                    running.unwrap_or_else(|| Amount::of_bottom(layers, collection.is_capped())),
+                )),
+                counted => counted,
+            },
         }
-        match self.count_merged(collection, has_bottom).await {
-            // The loss matters to a reader of those documents only.
-            Err(error) if error.is_loss() => Ok(estimate),
-            counted => counted,
+    }
+
+    /// Lets the images of this head store how many documents each collection has, and counts those without a running count.
+    /// Releases before feature level 3 take such an image for damaged, since they count only the bottom layers.
+    pub async fn count_for_images(&mut self) -> Result<(), HeadError> {
+        let unknown = self
+            .collections
+            .values()
+            .filter(|collection| collection.amount().is_none());
+        for uuid in unknown.map(Collection::uuid).collect::<Vec<_>>() {
+            let Count {
+                documents,
+                bytes,
+                is_exact,
+            } = self.count(uuid).await?;
+            if let Some(collection) = self.collections.get_mut(&uuid) {
+                collection.running = is_exact.then_some(Amount { documents, bytes });
+            }
         }
+        self.stores_amounts = true;
+        Ok(())
     }
 
     async fn count_merged(&self, collection: &Collection, has_bottom: bool) -> Result<Count, HeadError> {

@@ -12,7 +12,7 @@ use headwater_oplog::record::{CappedOrder, Record};
 use headwater_oplog::source::Source;
 
 use super::Head;
-use crate::collection::{Collection, Definition};
+use crate::collection::{Amount, Collection, Definition};
 use crate::error::HeadFault;
 
 impl Head {
@@ -61,6 +61,9 @@ impl Head {
         if self.ignores(&effect) || self.is_counted(&effect) {
             return Ok(());
         }
+        // Until the data are consistent, an entry may repeat what the scan has read. A repair has no entry of its own.
+        let is_exact = self.consistent_from.is_some_and(|from| at > from) && at > self.applied;
+        let amount = |collection: &Collection| collection.amount().filter(|_| is_exact);
         match effect {
             Effect::Put {
                 collection: uuid,
@@ -75,11 +78,13 @@ impl Head {
                     // A document that the source removed without logging may still be here. An insert must not inherit
                     // its place.
                     let is_new = is_new || inserted && !collection.held.is_empty();
+                    let running =
+                        amount(collection).map(|before| if inserted { before.plus(doc.len()) } else { before });
                     let record = Record::Document {
                         doc,
                         place: if is_new { place.fresh() } else { place },
                     };
-                    let grown = collection.put(key.0, record)?;
+                    let grown = collection.put(key.0, record, running)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                     if inserted {
                         self.live.count(collection, true);
@@ -101,7 +106,8 @@ impl Head {
                     } else {
                         CappedOrder::None
                     };
-                    let grown = collection.put(key.0, Record::Changes(vec![change]))?;
+                    let running = amount(collection).filter(|_| change.upsert.is_none());
+                    let grown = collection.put(key.0, Record::Changes(vec![change]), running)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                 } else {
                     self.unknown.record(uuid, &named, at);
@@ -113,7 +119,7 @@ impl Head {
                 key,
             } => {
                 if let Some(collection) = self.collections.get_mut(&uuid) {
-                    let grown = collection.put(key.0, Record::Deleted)?;
+                    let grown = collection.put(key.0, Record::Deleted, amount(collection).map(Amount::minus_one))?;
                     self.memory = self.memory.saturating_add_signed(grown);
                     self.live.count(collection, false);
                 } else {
@@ -226,6 +232,7 @@ impl Head {
                         mixed_schema: false,
                         next_place: 0,
                         layers: Vec::new(),
+                        amount: None,
                     });
                 }
             }

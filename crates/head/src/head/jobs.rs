@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_model::{Incarnation, ReplicaSetId};
 
 use super::Head;
-use crate::collection::stack_is_settled;
+use crate::collection::{Definition, stack_is_settled};
 use crate::compact::{CompactionJob, CompactionResult, MissingDocument};
 use crate::error::HeadError;
 use crate::flush::{FlushJob, FlushResult, FrozenTable};
@@ -102,7 +102,10 @@ impl Head {
             definitions: self
                 .collections
                 .values()
-                .map(|collection| collection.definition())
+                .map(|collection| Definition {
+                    amount: collection.amount().filter(|_| self.stores_amounts),
+                    ..collection.definition()
+                })
                 .collect(),
             open_entries: self.interpreter.open_entries(),
             image: Image {

@@ -81,7 +81,7 @@ impl Head {
                     plain: layer.plain,
                 }));
             }
-            (collection.layers, collection.surveyed) = (layers, 0);
+            (collection.layers, collection.surveyed, collection.running) = (layers, 0, None);
         }
         Ok(replaced.into_keys().collect())
     }

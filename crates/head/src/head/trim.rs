@@ -132,7 +132,7 @@ impl Head {
             if let Some(repair) = self.repair.upgrade() {
                 repair.lock().change(uuid, &key, || Record::Deleted);
             }
-            let put = collection.put(key.0.clone(), Record::Deleted);
+            let put = collection.put(key.0.clone(), Record::Deleted, None);
             let grown = put.map_err(|fault| HeadError::Change {
                 collection: uuid,
                 key,
