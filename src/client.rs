@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use headwater_protocol::agent::Refusal;
 use reqwest::{Method, Response, StatusCode};
 use serde::Serialize;
@@ -15,7 +16,8 @@ use crate::failure::{Failure, Outcome, innermost};
 use crate::local::Access;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
-/// A connection counts as broken if the service sends nothing for so long, also in the middle of an archive.
+/// A connection counts as broken if the service sends nothing for so long while the command waits for it. The `read_timeout` of
+/// the HTTP client would also count the time in which the command waits for the reader of its output.
 const SILENCE_DEADLINE: Duration = Duration::from_secs(120);
 /// How long a request that changes nothing waits for the answer to begin before the next address is tried, if there is one.
 const TURN_DEADLINE: Duration = Duration::from_secs(5);
@@ -48,7 +50,6 @@ impl Client {
         let builder = ca_certificates::with_ca(builder, secured, access.ca_pem.as_deref()).map_err(unusable)?;
         let http = builder
             .connect_timeout(CONNECT_DEADLINE)
-            .read_timeout(SILENCE_DEADLINE)
             // Neither a proxy nor the target of a redirect may get the API key.
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
@@ -136,7 +137,12 @@ impl Client {
         let Some(service) = self.access.services.first() else {
             return false;
         };
-        let answer = self.http.get(format!("{service}/readyz")).send().await;
+        let answer = self
+            .http
+            .get(format!("{service}/readyz"))
+            .timeout(SILENCE_DEADLINE)
+            .send()
+            .await;
         answer.is_ok_and(|response| response.status().is_success())
     }
 
@@ -153,16 +159,15 @@ impl Client {
                 Some(body) => request.json(body),
                 None => request,
             };
-            let sending = request.send();
-            let sent = match has_next && method == Method::GET {
-                true => match tokio::time::timeout(TURN_DEADLINE, sending).await {
-                    Ok(sent) => sent,
-                    Err(_) => continue,
-                },
-                false => sending.await,
+            let is_skipped = has_next && method == Method::GET;
+            let deadline = if is_skipped { TURN_DEADLINE } else { SILENCE_DEADLINE };
+            let sent = match tokio::time::timeout(deadline, request.send()).await {
+                Ok(sent) => sent,
+                Err(_) if is_skipped => continue,
+                Err(_) => return Err(silent()),
             };
             last = match sent {
-                Err(error) if has_next && method == Method::GET => broken(&error),
+                Err(error) if is_skipped => broken(&error),
                 Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => refusal_of(response).await,
                 Ok(response) => return Err(refusal_of(response).await),
@@ -174,9 +179,22 @@ impl Client {
     }
 }
 
+/// The next piece of an answer; `None` at its end.
+pub async fn next_piece(response: &mut Response) -> Outcome<Option<Bytes>> {
+    let piece = tokio::time::timeout(SILENCE_DEADLINE, response.chunk()).await;
+    piece.map_err(|_| silent())?.map_err(|e| broken(&e))
+}
+
+async fn body(mut response: Response) -> Outcome<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(piece) = next_piece(&mut response).await? {
+        body.extend_from_slice(&piece);
+    }
+    Ok(body)
+}
+
 async fn read<T: DeserializeOwned>(response: Response) -> Outcome<T> {
-    let body = response.bytes().await.map_err(|e| broken(&e))?;
-    serde_json::from_slice(&body).map_err(|e| unreadable(&e))
+    serde_json::from_slice(&body(response).await?).map_err(|e| unreadable(&e))
 }
 
 /// The failure of an answer that is not the expected JSON.
@@ -187,7 +205,7 @@ pub fn unreadable(e: &serde_json::Error) -> Failure {
 
 async fn refusal_of(response: Response) -> Failure {
     let status = response.status();
-    let body = response.bytes().await.unwrap_or_default();
+    let body = body(response).await.unwrap_or_default();
     match serde_json::from_slice::<Refusal>(&body) {
         Ok(refusal) => refusal.into(),
         Err(_) => {
@@ -213,8 +231,16 @@ fn unreachable(service: &str, error: &reqwest::Error) -> Failure {
 }
 
 /// The failure of a connection that broke after the request was sent: it is unknown whether the service carried it out.
-pub fn broken(error: &reqwest::Error) -> Failure {
-    let message = format!("the connection to the service broke: {}", innermost(error));
+fn broken(error: &reqwest::Error) -> Failure {
+    unanswered(&innermost(error))
+}
+
+fn silent() -> Failure {
+    unanswered(&format!("nothing arrived for {} s", SILENCE_DEADLINE.as_secs()))
+}
+
+fn unanswered(why: &str) -> Failure {
+    let message = format!("the connection to the service broke: {why}");
     let failure = Failure {
         is_unanswered: true,
         ..Failure::new(Exit::Unreachable, message)

@@ -113,6 +113,11 @@ pub fn counted(count: usize, thing: &str) -> String {
     }
 }
 
+/// The line that comes before a result which may lack confirmed writes; empty if it has them all.
+pub fn warning(behind: Option<&headwater_protocol::admin::Behind>) -> String {
+    behind.map_or_else(String::new, |behind| format!("warning: {behind}\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

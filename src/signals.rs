@@ -13,3 +13,28 @@ pub async fn stop_requested() {
         _ = terminate.recv() => {}
     }
 }
+
+/// Also resolves when the terminal is closed, for a command that must remove its files then.
+pub async fn stop_or_hangup() {
+    use tokio::signal::unix::{SignalKind, signal};
+    let hangup = async {
+        // A handler would undo `nohup`.
+        match (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())) {
+            Some(Ok(mut hangup)) => hangup.recv().await,
+            _ => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = stop_requested() => {}
+        _ = hangup => {}
+    }
+}
+
+/// Whether the program was started with SIGHUP ignored. Where the system does not tell, it is taken to be.
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // SIGHUP is signal 1, which is the lowest bit.
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_none_or(|mask| mask & 1 == 1)
+}

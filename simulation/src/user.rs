@@ -92,6 +92,7 @@ impl UserRequest {
 fn archive(replica_set: Option<String>, at: At) -> RestoreOrder {
     let request = RestoreRequest {
         replica_set,
+        with_settings: true,
         ..RestoreRequest::everything(at, Destination::Archive)
     };
     RestoreOrder { request, token: None }

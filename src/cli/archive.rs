@@ -6,14 +6,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::StreamExt;
 use headwater_protocol::admin::RestoreView;
-use headwater_restore::dump::{ArchiveToDirectory, check_root};
+use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode};
 use tokio::io::AsyncWriteExt;
 
 use crate::cli::progress::Progress;
 use crate::cli::{restore, restores};
-use crate::client::Client;
+use crate::client::{Client, next_piece};
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome, file_fault};
 use crate::signals;
@@ -50,8 +49,10 @@ impl Sink {
     pub async fn receive(&self, client: &Client, started: &RestoreView) -> Outcome<RestoreView> {
         let mut progress = Progress::start();
         let outcome = tokio::select! {
+            // The handlers must be there before the first file.
+            biased;
+            () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; nothing of the archive was kept")),
             outcome = self.take(client, started, &mut progress) => outcome,
-            () = signals::stop_requested() => Err(Failure::new(Exit::Interrupted, "interrupted; nothing of the archive was kept")),
         };
         progress.end();
         outcome
@@ -60,11 +61,10 @@ impl Sink {
     async fn take(&self, client: &Client, started: &RestoreView, progress: &mut Progress) -> Outcome<RestoreView> {
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
-            .await?
-            .bytes_stream();
-        let mut writing = Writing::begin(self).await?;
+            .await?;
+        let mut writing = Writing::begin(self, !started.plan.accounts.is_empty()).await?;
         let mut received = 0;
-        while let Some(piece) = stream.next().await {
+        while let Some(piece) = next_piece(&mut stream).await.transpose() {
             let Ok(piece) = piece else {
                 return Err(interrupted(client, started.id).await);
             };
@@ -121,7 +121,7 @@ enum Writing {
 }
 
 impl Writing {
-    async fn begin(sink: &Sink) -> Outcome<Self> {
+    async fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
         match sink {
             Sink::Stdout => Ok(Writing::Stdout(tokio::io::stdout())),
             Sink::File(path) => {
@@ -129,6 +129,7 @@ impl Writing {
                 let made = tokio::fs::OpenOptions::new()
                     .write(true)
                     .create_new(true)
+                    .mode(file_mode(has_accounts))
                     .open(&aside.path)
                     .await;
                 let file = made.map_err(|e| file_fault("make", &aside.path, &e))?;
@@ -285,11 +286,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.archive");
         let names = || std::fs::read_dir(dir.path()).unwrap().count();
-        let mut writing = Writing::begin(&Sink::File(target.clone())).await.unwrap();
+        let mut writing = Writing::begin(&Sink::File(target.clone()), false).await.unwrap();
         writing.write(b"half").await.unwrap();
         drop(writing);
         assert_eq!(names(), 0);
-        let mut writing = Writing::begin(&Sink::File(target.clone())).await.unwrap();
+        let mut writing = Writing::begin(&Sink::File(target.clone()), false).await.unwrap();
         writing.write(b"whole").await.unwrap();
         writing.durable().await.unwrap();
         writing.keep().await.unwrap();

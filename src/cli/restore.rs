@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use headwater_protocol::admin::{At, Destination, REPEATED_ID, Rename, RestoreOrder, RestorePlanView};
+use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::redact;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use crate::cli::{complete, restores, snapshot_id, typed};
 use crate::client::Client;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Format, bytes, pairs, seconds, table};
+use crate::output::{Format, bytes, pairs, seconds, table, warning};
 use crate::{at, confirm, restore_point, signals};
 
 /// Pause between two looks at a running restore.
@@ -36,8 +36,8 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at latest --to-uri mongodb://spare:27017
   headwater restore shop --at latest --to-uri-file spare.uri
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
-  headwater restore shop --at 15:25 --to-dir ./dump && mongorestore ./dump
-  headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive
+  headwater restore shop --at 15:25 --to-dir ./dump && mongorestore --bypassDocumentValidation ./dump
+  headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive --bypassDocumentValidation
   headwater restore shop --at 2026-11-22T10:33:11Z --to-uri mongodb://spare \\
       --ns-include 'shop.orders' --ns-rename 'shop.*=rescued.*'
   headwater restore shop --at snapshot:ID --to-cluster cfg=mongodb://new1:27019 \\
@@ -89,10 +89,13 @@ pub struct Restore {
     /// Restore all users and roles, whatever --ns-include says
     #[arg(long)]
     all_users: bool,
+    /// Restore the settings of the server as well: default read and write concern, cluster parameters, query settings
+    #[arg(long)]
+    with_settings: bool,
     /// Turn TTL indexes at the target into ordinary ones, so that nothing expires there
     #[arg(long)]
     no_expiry: bool,
-    /// Replace collections that exist at the target
+    /// Replace collections that exist at the target, each once its replacement is complete
     #[arg(long, conflicts_with_all = ["to_dir", "to_archive"])]
     drop: bool,
     /// Accept a target that runs an older version of MongoDB than the source; time series cannot be restored there
@@ -212,10 +215,12 @@ impl Restore {
         let token = Some(rand::random());
         let order = RestoreOrder { request, token };
         let started: RestoreView = planned(async || client.post_idempotent(&path("restores"), &order).await).await?;
-        let done = match &sink {
+        let mut done = match &sink {
             None => follow(client, started.id).await?,
             Some(sink) => sink.receive(client, &started).await?,
         };
+        // The restore was ordered by its position, so only the plan knows that the user meant the present.
+        done.plan.behind = plan.behind;
         match sink {
             // Standard output has the archive already, so the result goes to standard error.
             Some(Sink::Stdout) => eprintln!("{}", self.done_text(&done, began.elapsed())),
@@ -268,6 +273,7 @@ impl Restore {
             rename: self.ns_rename.clone(),
             with_users: self.with_users || self.all_users,
             all_users: self.all_users,
+            with_settings: self.with_settings,
             no_expiry: self.no_expiry,
             drop: self.drop,
             allow_older_target: self.allow_older_target,
@@ -299,7 +305,7 @@ impl Restore {
         };
         let drops = match plan.dropped.as_slice() {
             [] => String::new(),
-            dropped => format!(" It drops these collections there: {}.", few(dropped)),
+            dropped => format!(" It replaces these collections there: {}.", few(dropped)),
         };
         let about = format!(
             "This writes {} of {} to {name}.{drops}",
@@ -332,6 +338,7 @@ impl Restore {
                 format!("the last change before {}", restore_point::wall_clock_here(*ms)),
             ));
         }
+        facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
         facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
         if let Some(why) = &plan.unreachable {
             facts.push(("waits", format!("{why}; the restore begins when it answers")));
@@ -341,6 +348,7 @@ impl Restore {
             ("expires", &plan.expiring),
             ("drops", &plan.dropped),
             ("leaves out", &plan.lost),
+            ("leaves out", &plan.left_out),
             ("note", &plan.remarks),
             ("unchecked", &plan.unchecked),
         ];
@@ -349,6 +357,9 @@ impl Restore {
             facts.extend(shown);
             if let more @ 1.. = lines.len().saturating_sub(LINES_SHOWN) {
                 facts.push((name, format!("and {more} more")));
+            }
+            if name == "expires" && !lines.is_empty() {
+                facts.push(("", "--no-expiry keeps them".to_owned()));
             }
         }
         format!("{}\n{}", pairs(&facts), namespaces_text(plan))
@@ -365,35 +376,33 @@ impl Restore {
     }
 
     fn done_text(&self, done: &RestoreView, took: Duration) -> String {
-        let mut text = String::new();
+        let mut text = warning(done.plan.behind.as_ref());
         for remark in &done.remarks {
             text.push_str(&format!("note: {remark}\n"));
         }
         for left_out in &done.left_out {
             text.push_str(&format!("left out: {left_out}\n"));
         }
+        let chosen = match (done.left_out.is_empty(), self.chosen()) {
+            (false, all) if all == "everything" => "a part of the backup".to_owned(),
+            (_, chosen) => chosen,
+        };
         let amount = match done.documents_done {
             // Documents in an archive are counted by the program that reads it.
-            0 if self.destination() == Destination::Archive => self.chosen(),
-            documents => format!(
-                "{documents} documents ({}) of {}",
-                bytes(done.bytes_done),
-                self.chosen()
-            ),
+            0 if self.destination() == Destination::Archive => chosen,
+            documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),
         };
         let missing = match (done.left_out.as_slice(), self.destination()) {
             ([], Destination::Archive) => String::new(),
             ([], _) => "; the target refused nothing".to_owned(),
-            (parts, _) if self.skip_damaged || parts.iter().any(|part| part.contains(REPEATED_ID)) => {
-                ", but for what is left out above".to_owned()
-            }
             (parts, _) => {
-                let names: Vec<String> = parts
+                let mut names: Vec<String> = parts
                     .iter()
                     .filter_map(|part| part.split(": ").next())
                     .map(str::to_owned)
                     .collect();
-                format!("; the target refused {}", few(&names))
+                names.dedup();
+                format!("; missing or incomplete: {}", few(&names))
             }
         };
         let instant = restore_point::position_here(done.plan.at);
@@ -463,7 +472,7 @@ pub fn complete(done: &RestoreView) -> Outcome {
         parts => {
             let what = format!("restored all but {parts} of its parts");
             let failure = Failure::new(Exit::Incomplete, format!("restore {} {what}", done.id));
-            Err(failure.help("what is missing is named above; everything else is at the target and can be used"))
+            Err(failure.help("what is missing is named above; everything else was restored and can be used"))
         }
     }
 }

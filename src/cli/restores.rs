@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use headwater_protocol::admin::{RestoreState, RestoreView};
+use headwater_restore::naming::ASIDE;
 
 use crate::cli::restore;
 use crate::client::Client;
@@ -144,6 +145,7 @@ pub fn text(view: &RestoreView) -> String {
         _ => "error",
     };
     facts.extend(view.error.clone().map(|why| (error, why)));
+    facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
     facts.extend(view.remarks.iter().map(|remark| ("note", remark.clone())));
     facts.extend(view.left_out.iter().map(|left_out| ("left out", left_out.clone())));
     pairs(&facts)
@@ -152,7 +154,7 @@ pub fn text(view: &RestoreView) -> String {
 fn cancelled_text(view: &RestoreView) -> String {
     let to = &view.plan.to;
     format!(
-        "Restore {} is cancelled. What it wrote to {to} stays there: drop it, or restore again with --drop.",
+        "Restore {} is cancelled. What it wrote to {to} stays there, with --drop in collections named {ASIDE}*: drop it, or restore again with --drop.",
         view.id
     )
 }

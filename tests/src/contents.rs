@@ -184,10 +184,16 @@ async fn indexes(database: &Database, collection: &str) -> Result<BTreeMap<Strin
         .filter(|spec| !spec.contains_key("buildUUID"))
     {
         spec.remove("ns");
-        let spec = match spec.remove("spec") {
+        let mut spec = match spec.remove("spec") {
             Some(Bson::Document(inner)) => inner,
             _ => spec,
         };
+        // `collMod` changes these in the index of a series, which is compared, and leaves them outdated in its copy of the
+        // original command.
+        if let Ok(original) = spec.get_document_mut("originalSpec") {
+            original.remove("hidden");
+            original.remove("expireAfterSeconds");
+        }
         let name = match spec.get("name").context("an index without a name")? {
             Bson::String(name) => name.clone(),
             // A name may be invalid UTF-8.

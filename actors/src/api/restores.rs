@@ -24,8 +24,14 @@ impl Backup {
         name: &DeploymentName,
         request: &RestoreRequest,
     ) -> Result<RestorePlanView, Refusal> {
+        let present = self
+            .present_for(name, request.replica_set.as_deref(), &request.at)
+            .await;
         let (outline, mut view) = within(self.planned(name, request)).await?;
-        outline.inspect_target(request, &mut view).await?;
+        view.behind = present.behind(view.at.into());
+        outline
+            .inspect_target(request, self.node.ctx.control.state().level, &mut view)
+            .await?;
         Ok(view)
     }
 
@@ -50,11 +56,14 @@ impl Backup {
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
     pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, Refusal> {
+        let present = self
+            .present_for(name, order.request.replica_set.as_deref(), &order.request.at)
+            .await;
         if let Some(members) = self.members_for_restore(name, &order.request).await? {
-            return within(restores::create_whole(&members, order)).await;
+            return within(restores::create_whole(&members, order, &|at| present.behind(at))).await;
         }
         let set = self.set_for_restore(name, &order.request).await?;
-        within(restores::create(&set, order)).await
+        within(restores::create(&set, order, &|at| present.behind(at))).await
     }
 
     /// All restores known, newest first.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use headwater_cluster::command::RestoreProgress;
-use headwater_cluster::restores::{end_time, kept_remarks};
+use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
-use super::kept::stored_request;
+use super::kept::{kept_lists, stored_request};
 use super::open::source_of;
 use super::plan::plan_kept_at;
 use super::request::{chosen, selection};
@@ -48,7 +48,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
         let skipped = Skipped::default();
         let written = write_archive(&set, id, &restore, (&kept.request, &skipped), &writer).await;
         let (outcome, to_interrupt) = match written {
-            Ok(remarks) => (writer.finish().await.map(|()| remarks).map_err(reader_closed), None),
+            Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
             Err(refused) => (Err(refused), Some(writer)),
         };
         let (state, step, error) = match &outcome {
@@ -59,7 +59,8 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
         for line in &lost {
             tracing::warn!(restore = id, "{line}");
         }
-        let (left_out, remarks) = kept_remarks(&lost, outcome.as_deref().unwrap_or_default());
+        let (left_out, remarks) = outcome.clone().unwrap_or_default();
+        let (left_out, remarks) = kept_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
         let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
         let reported = record_end(&set, id, |progress| {
             progress.ended_ms = ended_ms;
@@ -79,17 +80,17 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     Ok(stream)
 }
 
-/// Writes the archive; returns the remarks for the user.
+/// Writes the archive; returns the definitions that it leaves out, and the remarks for the user.
 async fn write_archive(
     set: &Arc<ReplicaSetContext>,
     id: u64,
     restore: &Restore,
     (request, skipped): (&RestoreRequest, &Skipped),
     out: &ArchiveWriter,
-) -> Result<Vec<String>, Refusal> {
+) -> Result<(Vec<String>, Vec<String>), Refusal> {
     let (source, version) = source_of(set, id, restore, skipped).await?;
     let chosen = chosen(&*source, request).await?;
-    let remarks = chosen.remarks.clone();
+    let (left_out, remarks) = (chosen.left_out.clone(), chosen.remarks.clone());
     let mut chunks = std::pin::pin!(headwater_restore::dump::archive(source, chosen, &version));
     let (mut read, mut reported) = (0, Instant::now());
     while let Some(chunk) = chunks.next().await {
@@ -102,7 +103,7 @@ async fn write_archive(
             _ = update_progress(set, id, |progress| progress.done_bytes = read).await;
         }
     }
-    Ok([skipped.warnings(), remarks].concat())
+    Ok((left_out, [skipped.warnings(), remarks].concat()))
 }
 
 fn reader_closed(_: ReaderClosed) -> Refusal {

@@ -126,7 +126,8 @@ pub fn undamaged(state: &ControlState, set: &ReplicaSetId, whole: Option<Contigu
 }
 
 /// The stretches of the oplog that are known to be damaged, or were removed between a hold and the point-in-time window.
-/// The position of a repair counts too, since its entry lacks what the repair changed.
+/// The position of a repair counts too, since its entry lacks what the repair changed, and so does everything from
+/// an entry on that the head cannot apply.
 fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, Optime, Optime)> {
     let known = state
         .integrity_of(set)
@@ -140,7 +141,13 @@ fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, 
         (repair.incarnation, before, repair.at)
     });
     let damaged = known.filter_map(|damage| damage.oplog);
-    damaged.chain(removed).chain(repaired).collect()
+    let stops = state
+        .replica_sets
+        .get(set)
+        .into_iter()
+        .flat_map(|record| &record.head_stops);
+    let stopped = stops.map(|stop| (stop.incarnation, stop.after, Optime::new(Ts::MAX, i64::MAX)));
+    damaged.chain(removed).chain(repaired).chain(stopped).collect()
 }
 
 /// What remains of a stretch without the lost parts: before the first, between them, and after the last.

@@ -1,6 +1,7 @@
 //! The request of a restore, as the control state stores it.
 
-use headwater_cluster::Restore;
+use headwater_cluster::restores::kept_remarks;
+use headwater_cluster::{Level, Restore};
 use headwater_model::limits;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -52,6 +53,7 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
         &mut view.expiring,
         &mut view.remarks,
         &mut view.lost,
+        &mut view.left_out,
         &mut view.unchecked,
     ] {
         *list = few(list);
@@ -69,6 +71,15 @@ fn few(list: &[String]) -> Vec<String> {
         few.push(format!("and {more} more"));
     }
     few
+}
+
+/// What an ended restore has left out, and its remarks, as the control state stores them.
+pub fn kept_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
+    match level < Level::SECOND {
+        // Nodes of the first release have no field for what was left out, so it is added to the remarks.
+        true => kept_remarks(&[], &[left_out, remarks].concat()),
+        false => kept_remarks(left_out, remarks),
+    }
 }
 
 /// Reads the stored request of a restore.
@@ -106,6 +117,8 @@ mod tests {
             bytes_left_out: 0,
             accounts: vec!["user shop.app".to_owned(); 1000],
             expiring: Vec::new(),
+            behind: None,
+            left_out: Vec::new(),
             remarks: Vec::new(),
             lost: Vec::new(),
             dropped: Vec::new(),

@@ -40,8 +40,8 @@ use headwater_cluster::command::PinnedImage;
 use headwater_cluster::levels::Level;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
-use headwater_model::ReplicaSetId;
-use headwater_protocol::admin::{At, Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
+use headwater_model::{ReplicaSetId, Ts};
+use headwater_protocol::admin::{At, Behind, Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::Plan;
 
@@ -52,22 +52,33 @@ use plan::oplog_until;
 
 pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
-pub use kept::{StoredRequest, is_to_archive, stored_request};
+pub use kept::{StoredRequest, is_to_archive, kept_lists, stored_request};
 pub use materialize::materialize;
 pub use members::{Members, Names};
 pub use open::source_of;
 pub use plan::plan;
-pub use request::chosen;
+pub use request::{chosen, load_settings};
 pub use target::RestoreTarget;
 pub use whole::{open as open_whole, plan as plan_whole};
 
 /// How often a restore is planned again because its image expired before the control state named it.
 const PLANS: usize = 5;
 
+/// Tells what an instant may lack of the present, if the request means the present.
+type Staleness<'a> = &'a (dyn Fn(Ts) -> Option<Behind> + Sync);
+
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
 fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
-    if request.skip_damaged && set.ctx.control.state().level < Level::THIRD {
-        let message = format!("--skip-damaged: {}", ControlError::TooNew(Level::THIRD));
+    let third = [
+        ("--skip-damaged", request.skip_damaged),
+        // Earlier nodes restore the settings whenever the patterns match them.
+        ("--with-settings", request.with_settings && !request.include.is_empty()),
+    ];
+    if let Some((option, _)) = third
+        .into_iter()
+        .find(|(_, is_set)| *is_set && set.ctx.control.state().level < Level::THIRD)
+    {
+        let message = format!("{option}: {}", ControlError::TooNew(Level::THIRD));
         return Err(Refusal::new(RefusalKind::Conflict, message));
     }
     if set.ctx.control.state().level >= Level::SECOND {
@@ -124,7 +135,11 @@ fn uses_of(set: &ReplicaSetContext, plan: &Plan) -> Result<BTreeMap<ReplicaSetId
 
 /// Puts a restore of one replica set into the control state, with its instant fixed. An order that is repeated with the
 /// same token returns the same restore.
-pub async fn create(set: &Arc<ReplicaSetContext>, order: RestoreOrder) -> Result<RestoreView, Refusal> {
+pub async fn create(
+    set: &Arc<ReplicaSetContext>,
+    order: RestoreOrder,
+    behind: Staleness<'_>,
+) -> Result<RestoreView, Refusal> {
     let order = RestoreOrder {
         request: for_oldest_node(set, order.request)?,
         ..order
@@ -134,7 +149,8 @@ pub async fn create(set: &Arc<ReplicaSetContext>, order: RestoreOrder) -> Result
         Err(token) => token,
     };
     replan_if_overtaken(async || {
-        let planned = plan(set, &order.request).await?;
+        let mut planned = plan(set, &order.request).await?;
+        planned.view.behind = behind(planned.view.at.into());
         let uses = uses_of(set, &planned.plan)?;
         let mut request = order.request.clone();
         if !matches!(request.at, At::Snapshot(_)) {
@@ -147,7 +163,11 @@ pub async fn create(set: &Arc<ReplicaSetContext>, order: RestoreOrder) -> Result
 }
 
 /// Like [`create`], for a whole sharded cluster. The restore belongs to the config servers' replica set.
-pub async fn create_whole(members: &Members, order: RestoreOrder) -> Result<RestoreView, Refusal> {
+pub async fn create_whole(
+    members: &Members,
+    order: RestoreOrder,
+    behind: Staleness<'_>,
+) -> Result<RestoreView, Refusal> {
     let order = RestoreOrder {
         request: for_oldest_node(&members.config, order.request)?,
         ..order
@@ -157,7 +177,8 @@ pub async fn create_whole(members: &Members, order: RestoreOrder) -> Result<Rest
         Err(token) => token,
     };
     replan_if_overtaken(async || {
-        let planned = whole::plan(members, &order.request).await?;
+        let mut planned = whole::plan(members, &order.request).await?;
+        planned.view.behind = behind(planned.view.at.into());
         let uses = uses(&planned.plans)?;
         let request = RestoreRequest {
             at: planned.at.clone(),

@@ -153,6 +153,8 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
         namespaces_left_out: 0,
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
+        behind: None,
+        left_out: chosen.left_out.clone(),
         expiring: expiring(&chosen),
         remarks: differed(set, &plan).into_iter().chain(chosen.remarks.clone()).collect(),
         lost,

@@ -82,9 +82,14 @@ fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool
     format!("{transactions} {until} and {UNDECIDED} {stored}: {nearest}{later}")
 }
 
-/// Mentions known damage, which may be why an instant cannot be restored.
+/// Mentions known damage and an entry that stops the head, which may be why an instant cannot be restored.
 pub(super) fn mention_damage(set: &ReplicaSetContext, mut refusal: Refusal) -> Refusal {
-    let Ok((state, _)) = set.record() else { return refusal };
+    let Ok((state, record)) = set.record() else {
+        return refusal;
+    };
+    if let Some(stop) = record.head_stop() {
+        refusal.message += &format!("; {}", stop.reason);
+    }
     let damaged = state.integrity_of(&set.id).map_or(0, |known| known.damage.len());
     if damaged > 0 {
         let name = set.id.deployment();

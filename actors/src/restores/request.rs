@@ -1,10 +1,12 @@
-//! Which collections and accounts a request selects.
+//! Which collections and accounts a request selects, and how they are written.
 
+use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::agent::Refusal;
 use headwater_restore::accounts;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
+use headwater_restore::load::Settings;
 use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Accounts, Chosen, Item, Selection, choose};
 use headwater_restore::source::{Source, Views, views};
@@ -13,7 +15,8 @@ use headwater_restore::source::{Source, Views, views};
 pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
-        .map_err(Refusal::invalid)?;
+        .map_err(Refusal::invalid)?
+        .with_settings(request.with_settings);
     Ok(match request.all_users {
         true => selection.with_accounts(Accounts::All),
         false => selection,
@@ -37,9 +40,10 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
     }
     let chosen = choose(collections, views, &selection);
     let mut chosen = chosen.map_err(Refusal::invalid)?;
+    let unreadable = unreadable.iter().filter(|view| selection.includes(view));
     chosen
-        .remarks
-        .extend(unreadable.into_iter().map(|view| format!("left out: {view}")));
+        .left_out
+        .extend(unreadable.map(|view| format!("view {view}: its stored definition is not that of a view")));
     accounts::name(source, &mut chosen).await?;
     if request.to == Destination::Archive {
         chosen = expressible(chosen);
@@ -54,4 +58,16 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
 pub(super) async fn extent(outline: &dyn Source, request: &RestoreRequest) -> Result<Extent, Refusal> {
     let chosen = chosen(outline, request).await?;
     Ok(Extent::Only(chosen.items.iter().filter_map(Item::uuid).collect()))
+}
+
+/// How a request is loaded into a server. Any node of the cluster may take the restore over, so its `level` counts.
+pub fn load_settings(request: &RestoreRequest, source_version: &str, level: Level) -> Settings {
+    Settings {
+        drop: request.drop,
+        sets_aside: level >= Level::THIRD,
+        allow_older_target: request.allow_older_target,
+        // A node of the first release has no field for what was left out.
+        leaves_out: level >= Level::SECOND,
+        ..Settings::new(source_version)
+    }
 }

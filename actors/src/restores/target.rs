@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::load::{LoadFault, Settings, Target, predict_faults, stray_database};
+use headwater_restore::load::{LoadFault, Target, predict_faults, stray_database};
 use headwater_restore::naming::Chosen;
 
+use super::request::load_settings;
 use crate::base::outlines::Outline;
 
 /// The source and the selection of a plan.
@@ -39,7 +41,12 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
 
 impl RestoreTarget {
     /// Checks the target and adds the findings to the plan. Refuses a restore that cannot succeed.
-    pub async fn inspect_target(self, request: &RestoreRequest, view: &mut RestorePlanView) -> Result<(), Refusal> {
+    pub async fn inspect_target(
+        self,
+        request: &RestoreRequest,
+        level: Level,
+        view: &mut RestorePlanView,
+    ) -> Result<(), Refusal> {
         let uri = match &request.to {
             Destination::Archive => return Ok(()),
             Destination::Cluster(_) => {
@@ -50,9 +57,7 @@ impl RestoreTarget {
             Destination::Uri(uri) => uri,
         };
         let target = Target::connect_to_inspect(uri).await.map_err(|e| refusal(&e))?;
-        let mut settings = Settings::new(&self.outline.version);
-        settings.drop = request.drop;
-        settings.allow_older_target = request.allow_older_target;
+        let settings = load_settings(request, &self.outline.version, level);
         let foreseen = predict_faults(&*self.outline.source, &self.chosen, &target, &settings).await;
         let foreseen = match foreseen {
             // The target may still be starting.
@@ -65,6 +70,7 @@ impl RestoreTarget {
         view.dropped = foreseen.dropped.iter().map(ToString::to_string).collect();
         view.unchecked = foreseen.unchecked;
         view.remarks.extend(foreseen.remarks);
+        view.left_out.extend(foreseen.left_out);
         Ok(())
     }
 }

@@ -167,6 +167,8 @@ async fn view(
         namespaces_left_out: 0,
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
+        behind: None,
+        left_out: chosen.left_out.clone(),
         expiring: expiring(chosen),
         remarks: warnings.chain(chosen.remarks.clone()).collect(),
         lost: Vec::new(),

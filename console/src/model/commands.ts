@@ -36,6 +36,7 @@ export function restoreCommand(name: string, request: RestoreRequest) {
     "ns-rename": request.rename?.map(({ from, to }) => `${from}=${to}`),
     "with-users": request.with_users && !request.all_users,
     "all-users": request.all_users,
+    "with-settings": request.with_settings,
     "no-expiry": request.no_expiry,
     drop: request.drop,
     "allow-older-target": request.allow_older_target,

@@ -61,3 +61,7 @@ export function formatGrowth(storage: StorageView | null) {
 export function spaced(name: string) {
   return name.replaceAll("_", " ");
 }
+
+export function behindText({ seconds, reason }: { seconds: number; reason: string }) {
+  return `The backup ended ${formatSpan(seconds)} before your request, and may lack later writes: ${reason}`;
+}

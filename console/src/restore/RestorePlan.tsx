@@ -1,5 +1,5 @@
 import type { RestorePlanView } from "../../generated/api";
-import { counted, formatBytes, formatCount, formatSpan } from "../model/format";
+import { behindText, counted, formatBytes, formatCount, formatSpan } from "../model/format";
 import { Facts } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Instant, Time, UserText } from "../ui/text";
@@ -20,6 +20,7 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
         of={{
           Source: plan.members.join(", ") || plan.replica_set,
           "Point in time": <Instant at={{ position: plan.at }} />,
+          Behind: plan.behind && <UserText>{behindText(plan.behind)}</UserText>,
           Base: (
             <>
               {bases.join(" and ")} of <Time of={plan.base_at} />
@@ -32,6 +33,7 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           Accounts: list(plan.accounts),
           "Documents expire": list(plan.expiring),
           Drops: list(plan.dropped),
+          "Leaves out": list([...(plan.lost ?? []), ...(plan.left_out ?? [])]),
           Remarks: list(plan.notes),
           "Not checked": list(plan.unchecked),
         }}

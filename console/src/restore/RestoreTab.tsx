@@ -50,6 +50,7 @@ function What({ request, next, back }: Props) {
       exclude: values.list("exclude"),
       with_users: values.checked("users") || values.checked("allUsers"),
       all_users: values.checked("allUsers"),
+      with_settings: values.checked("settings"),
     });
   return (
     <Form submit="Next" buttons={back} onSubmit={submit}>
@@ -63,6 +64,7 @@ function What({ request, next, back }: Props) {
       />
       <Choice label="Restore the users and roles of these databases" name="users" defaultChecked={request.with_users} />
       <Choice label="Restore all users and roles" name="allUsers" defaultChecked={request.all_users} />
+      <Choice label="Restore the settings of the server" name="settings" defaultChecked={request.with_settings} />
     </Form>
   );
 }

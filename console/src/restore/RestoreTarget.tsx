@@ -77,7 +77,7 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
         <>
           <Choice
             label="Replace collections that exist at the target"
-            hint="They are dropped first, as with --drop. The review lists them."
+            hint="Each is replaced once its copy is complete, as with --drop. The review lists them."
             name="drop"
             defaultChecked={request.drop}
           />

@@ -283,6 +283,16 @@ pub const WHOLE_INSTANT_TRIES: usize = 12;
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Restores that are kept in the control state, running ones included.
 pub const RESTORES_KEPT: usize = 500;
+/// How long `latest` and a hold wait for the backup to reach the source. An idle agent polls every two seconds at the least.
+pub const PRESENT_WAIT_SECONDS: u64 = 5;
+/// The same for a snapshot that must be current. It outlasts an election at the source, and ends before a client gives up.
+pub const CURRENT_WAIT_SECONDS: u64 = 60;
+/// The members of a source that are remembered: as many as a replica set can have.
+pub const SOURCE_MEMBERS_MAX: usize = 50;
+/// The length of a member's address: a host name of 253 bytes, and its port.
+pub const ADDRESS_OF_MEMBER_MAX_BYTES: usize = 260;
+/// The incarnations of a replica set for which it is remembered where their head stopped. Each needed a resync by a user.
+pub const HEAD_STOPS_KEPT: usize = 8;
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// Remarks about one restore that are kept, including those on omitted data; the others are only counted…

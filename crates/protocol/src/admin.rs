@@ -1,13 +1,13 @@
 //! The requests and answers of the user's API. Its endpoints are defined in `crates/service/src/api/` and described in
 //! `docs/API.md`.
 
-use std::collections::BTreeMap;
-
 pub use headwater_model::{BackupState, Phase};
 use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 pub use crate::position::Position;
+use crate::restores::is_false;
+pub use crate::restores::*;
 
 /// A deployment to back up.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -264,6 +264,36 @@ pub struct DeleteSnapshotQuery {
     pub force: bool,
 }
 
+/// Query parameters for taking a snapshot.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TakeSnapshotQuery {
+    /// Whether the request waits up to a minute for every confirmed write to be stored, and is rejected otherwise.
+    #[serde(default)]
+    pub current: bool,
+}
+
+/// Says that an answer about the present may lack writes that the source had confirmed before the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Behind {
+    /// The age of its newest change, in seconds.
+    pub seconds: u64,
+    /// Why later changes are missing or not known, for people.
+    pub reason: String,
+}
+
+impl std::fmt::Display for Behind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let age = headwater_model::readable::seconds(self.seconds);
+        write!(
+            f,
+            "the backup ends {age} ago, and may lack later writes: {}",
+            self.reason
+        )
+    }
+}
+
 /// A snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -320,6 +350,9 @@ pub struct SnapshotView {
     /// What the snapshot waits for while it is being taken, for people.
     #[serde(default)]
     pub waits_for: Option<String>,
+    /// In the answer that requests it: why it may lack writes that were confirmed before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<Behind>,
 }
 
 /// The points in time that can be restored.
@@ -348,260 +381,6 @@ pub struct TimelineRange {
     /// Whether some documents are lost at these positions. All others can be restored.
     #[serde(default, skip_serializing_if = "is_false")]
     pub damaged: bool,
-}
-
-/// The point in time to restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum At {
-    /// The newest point in time that can be restored.
-    Latest,
-    /// A snapshot, by its id.
-    Snapshot(SnapshotId),
-    /// Everything up to this oplog entry, which is included.
-    Position(Position),
-    /// Everything up to the end of this second, by the clock of the source; in milliseconds since 1970.
-    WallClock(i64),
-}
-
-/// Where restored data goes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Destination {
-    /// A running MongoDB, by its connection string. The daemon writes to it.
-    Uri(String),
-    /// An archive that the caller reads from `GET /api/v1/restores/{id}/archive`. The command line also uses it for
-    /// restores to a directory or a file.
-    Archive,
-    /// For a sharded cluster: empty replica sets that become a new cluster. The connection string of each shard by its
-    /// name, and that of the config servers by the name of their replica set.
-    Cluster(BTreeMap<String, String>),
-}
-
-/// A restore to start.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RestoreOrder {
-    /// The restore.
-    #[serde(flatten)]
-    pub request: RestoreRequest,
-    /// A random number chosen by the caller. A second request with the same token returns the restore that the first
-    /// one started, so a request without an answer can be repeated safely.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub token: Option<u64>,
-}
-
-/// What to restore, and where to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RestoreRequest {
-    /// The point in time.
-    pub at: At,
-    /// Where the data goes.
-    pub to: Destination,
-    /// The replica set of the deployment. Without it the whole deployment is restored.
-    #[serde(default)]
-    pub replica_set: Option<String>,
-    /// Patterns of namespaces to restore: `db.coll`, `db.*` or `*`. Empty for all.
-    #[serde(default)]
-    pub include: Vec<String>,
-    /// Patterns of namespaces to leave out, even if `include` has them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub exclude: Vec<String>,
-    /// New names for namespaces.
-    #[serde(default)]
-    pub rename: Vec<Rename>,
-    /// Whether users and roles are restored; with `include`, only those of the databases that it names.
-    #[serde(default)]
-    pub with_users: bool,
-    /// Whether all users and roles are restored, whatever `include` says.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub all_users: bool,
-    /// Whether documents never expire at the target, although they do at the source.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub no_expiry: bool,
-    /// Whether collections that exist at the target are dropped first. Otherwise the restore is refused if one exists.
-    #[serde(default)]
-    pub drop: bool,
-    /// Whether the target may run an older version of MongoDB than the source. Time series cannot be restored there,
-    /// and options that it does not know are replaced.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub allow_older_target: bool,
-    /// Whether ranges of documents that a damaged backup has lost are left out and listed. Otherwise a restore that needs
-    /// one fails.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub skip_damaged: bool,
-}
-
-impl RestoreRequest {
-    /// A request that restores everything but users and roles, under the original names.
-    pub fn everything(at: At, to: Destination) -> Self {
-        RestoreRequest {
-            at,
-            to,
-            replica_set: None,
-            include: Vec::new(),
-            exclude: Vec::new(),
-            rename: Vec::new(),
-            with_users: false,
-            all_users: false,
-            no_expiry: false,
-            drop: false,
-            allow_older_target: false,
-            skip_damaged: false,
-        }
-    }
-}
-
-fn is_false(value: &bool) -> bool {
-    !value
-}
-
-/// A new name for a namespace, or for all that fit a pattern. A `*` stands for the same text in both fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Rename {
-    /// The name or pattern in the backup.
-    pub from: String,
-    /// The name or pattern at the target.
-    pub to: String,
-}
-
-/// Part of the message with status 422 that refuses an instant at which transactions over several shards were prepared.
-pub const UNDECIDED: &str = "not decided in the oplog stored";
-/// The words in `left_out` for documents that share their `_id` with one on another shard.
-pub const REPEATED_ID: &str = "whose _id another shard has too";
-
-/// What a restore does.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RestorePlanView {
-    /// The replica set that is restored.
-    pub replica_set: ReplicaSetId,
-    /// The incarnation of the replica set that the data comes from.
-    pub incarnation: Incarnation,
-    /// The exact position that is restored.
-    pub at: Position,
-    /// The name of the image that the restore starts from.
-    pub base: String,
-    /// The position of that image.
-    pub base_at: Position,
-    /// How many pieces of the stored oplog are applied to the image.
-    pub oplog_slices: u64,
-    /// The stored size of the oplog that is applied to the image, in bytes.
-    pub oplog_bytes: u64,
-    /// The collections that are restored.
-    pub namespaces: Vec<PlannedNamespace>,
-    /// How many collections are missing in `namespaces`: a restore that was started lists only the first ones.
-    #[serde(default)]
-    pub namespaces_left_out: u64,
-    /// The size of the collections that are missing in `namespaces`, as BSON, in bytes.
-    #[serde(default)]
-    pub bytes_left_out: u64,
-    /// Users and roles that are restored, such as `user shop.app`.
-    #[serde(default)]
-    pub accounts: Vec<String>,
-    /// Collections that will delete documents by their age at the target, for people.
-    #[serde(default)]
-    pub expiring: Vec<String>,
-    /// What is left out or changed, for people.
-    #[serde(default)]
-    #[serde(rename = "notes")]
-    pub remarks: Vec<String>,
-    /// Ranges of documents that are known to be lost, and that `skip_damaged` leaves out, for people.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lost: Vec<String>,
-    /// Collections that are dropped at the target.
-    #[serde(default)]
-    pub dropped: Vec<String>,
-    /// Why the target cannot be reached now, for people. The restore waits for it.
-    #[serde(default)]
-    pub unreachable: Option<String>,
-    /// What may still stop the restore and can be known only by writing, for people.
-    #[serde(default)]
-    pub unchecked: Vec<String>,
-    /// The connection string of the target without its password, or `archive`. Restores to a directory or a file are
-    /// archives for the service: the command line writes the files.
-    pub to: String,
-    /// For a whole sharded cluster: its replica sets, the config servers first. `base` then names the image of each of
-    /// them in this order, and `base_at` is the earliest of their positions.
-    #[serde(default)]
-    pub members: Vec<ReplicaSetId>,
-}
-
-/// A collection that is restored.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct PlannedNamespace {
-    /// Its namespace in the backup.
-    pub from: String,
-    /// Its namespace at the target.
-    pub to: String,
-    /// How many documents it has at the point in time.
-    pub documents: u64,
-    /// Its approximate size as BSON, in bytes.
-    pub bytes: u64,
-    /// Whether `documents` is an estimate, as `bytes` always is.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub is_estimate: bool,
-}
-
-/// The state of a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum RestoreState {
-    /// It is waiting or running.
-    Running,
-    /// All data is at the target and was verified there.
-    Finished,
-    /// It failed; `error` says why.
-    Failed,
-    /// A user cancelled it. What it had written stays at the target.
-    Cancelled,
-}
-
-/// A restore.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct RestoreView {
-    /// The number of the restore.
-    pub id: u64,
-    /// What it does.
-    pub plan: RestorePlanView,
-    /// Whether it runs or how it ended.
-    pub state: RestoreState,
-    /// How many documents were written.
-    pub documents_done: u64,
-    /// Bytes that were written, as BSON; for an archive, bytes of the archive that were sent.
-    pub bytes_done: u64,
-    /// Bytes that will be written, as BSON; an estimate if oplog is applied to the image.
-    pub bytes_total: u64,
-    /// The step that it is at: `preparing`, `documents`, `indexes`, `verifying` or `finished`.
-    pub step: String,
-    /// Why it failed. While it runs: what blocks it at present; the service keeps trying.
-    pub error: Option<String>,
-    /// What was left out or changed, for people.
-    #[serde(default)]
-    #[serde(rename = "notes")]
-    pub remarks: Vec<String>,
-    /// What the target refused or could not be restored, each with the reason, for people. Everything else was restored.
-    #[serde(default)]
-    pub left_out: Vec<String>,
-    /// The number of the restore that must end before this one begins: restores of one replica set run one after the
-    /// other.
-    #[serde(default)]
-    pub waits_for: Option<u64>,
-    /// When it was requested, as RFC 3339.
-    pub created: String,
-    /// When it ended, as RFC 3339; `null` while it runs, and for restores that ended in release 0.1.0.
-    #[serde(default)]
-    pub ended: Option<String>,
-    /// Seconds from its request to its end; `null` if `ended` is.
-    #[serde(default)]
-    pub seconds: Option<u64>,
 }
 
 /// The state of the service.

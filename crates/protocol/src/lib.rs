@@ -21,6 +21,7 @@ pub mod internal;
 pub mod lists;
 pub mod past;
 mod position;
+mod restores;
 pub mod retention;
 pub mod slices;
 pub mod zstandard;

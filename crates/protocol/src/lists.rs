@@ -104,6 +104,9 @@ pub struct NamespacesRequest {
 pub struct Namespaces {
     /// The exact position. Ask for further pages with it, since `latest` moves.
     pub at: Position,
+    /// For `latest`: why that position may lack writes that were confirmed before the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<crate::admin::Behind>,
     /// How many match the search.
     pub matching: usize,
     /// The page, by name.

@@ -3,44 +3,91 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawDocument;
+use bytes::Bytes;
 
 use crate::naming::{Chosen, Item, Kind};
-use crate::source::{Source, SourceFault};
+use crate::source::{Source, SourceFault, all_documents};
 
 /// Whether a document of an item is restored. Of the version documents, only the schema version of users is. Of users and roles,
-/// those of the chosen databases are.
+/// those in its scope are.
 pub(crate) fn is_given(item: &Item, document: &[u8]) -> bool {
-    let field = |name: &str| RawDocument::from_bytes(document).ok()?.get_str(name).ok();
-    match (&item.kind, &item.databases) {
-        (Kind::AuthSchema, _) => field("_id") == Some("authSchema"),
-        (Kind::Users | Kind::Roles, Some(databases)) => field("db").is_some_and(|db| databases.contains(db)),
+    let field = |name: &str| text(document, name);
+    match (&item.kind, &item.scope) {
+        (Kind::AuthSchema, _) => field("_id") == "authSchema",
+        (Kind::Roles, Some(scope)) if scope.roles.contains(field("_id")) => true,
+        (Kind::Users | Kind::Roles, Some(scope)) => scope.databases.contains(field("db")),
         _ => true,
     }
 }
 
-/// Lists the accounts that will be restored, and adds remarks about accounts that are left out and rights that still refer
-/// to the old name of a renamed database.
+fn text<'a>(document: &'a [u8], name: &str) -> &'a str {
+    let document = RawDocument::from_bytes(document).ok();
+    document
+        .and_then(|document| document.get_str(name).ok())
+        .unwrap_or_default()
+}
+
+/// The `_id`s of the roles that an account has, or inherits directly.
+fn roles_of(account: &[u8]) -> Vec<String> {
+    let roles = RawDocument::from_bytes(account).and_then(|account| account.get_array("roles"));
+    let roles = roles
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|role| role.as_document());
+    let id = |role: &[u8]| format!("{}.{}", text(role, "db"), text(role, "role"));
+    roles.map(|role| id(role.as_bytes())).collect()
+}
+
+/// The `_id`s of the roles that some accounts have or inherit. `roles` are all that users have defined.
+fn needed_roles<'a>(accounts: impl Iterator<Item = &'a Bytes>, roles: &[&Bytes]) -> BTreeSet<String> {
+    let by_id: BTreeMap<&str, &Bytes> = roles.iter().map(|role| (text(role, "_id"), *role)).collect();
+    let mut waiting: Vec<String> = accounts.flat_map(|account| roles_of(account)).collect();
+    let mut needed = BTreeSet::new();
+    while let Some(id) = waiting.pop() {
+        if let Some(role) = by_id.get(id.as_str())
+            && needed.insert(id)
+        {
+            waiting.extend(roles_of(role));
+        }
+    }
+    needed
+}
+
+/// Adds the roles that the chosen accounts need, and lists all that will be restored. Adds remarks about accounts that are left
+/// out, and about rights that still refer to the old name of a renamed database.
 pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceFault> {
+    let mut stored = Vec::new();
+    for (at, item) in chosen.items.iter().enumerate().filter(|(_, item)| item.is_account()) {
+        let Some(uuid) = item.uuid() else { continue };
+        stored.extend(
+            all_documents(source, uuid)
+                .await?
+                .into_iter()
+                .map(|account| (at, account)),
+        );
+    }
+    let of = |wanted: &dyn Fn(&Item, &Bytes) -> bool| -> Vec<&Bytes> {
+        let found = stored
+            .iter()
+            .filter(|(at, account)| wanted(&chosen.items[*at], account));
+        found.map(|(_, account)| account).collect()
+    };
+    let given = of(&|item, account| is_given(item, account));
+    let needed = needed_roles(given.into_iter(), &of(&|item, _| item.kind == Kind::Roles));
+    for scope in chosen.items.iter_mut().filter_map(|item| item.scope.as_mut()) {
+        scope.roles.clone_from(&needed);
+    }
     let (mut accounts, mut remarks) = (Vec::new(), Vec::new());
     let (mut left_out, mut databases) = (0, BTreeSet::new());
-    for item in chosen.items.iter().filter(|item| item.is_account()) {
-        let kind = if item.kind == Kind::Users { "user" } else { "role" };
-        let Some(uuid) = item.uuid() else { continue };
-        let mut rows = source.rows(uuid, None).await?;
-        loop {
-            let batch = rows.next_batch().await?;
-            if batch.is_empty() {
-                break;
-            }
-            for row in batch {
-                let text = |name| RawDocument::from_bytes(&row.doc).ok()?.get_str(name).ok();
-                if is_given(item, &row.doc) {
-                    accounts.push(format!("{kind} {}", text("_id").unwrap_or_default()));
-                    databases.extend(text("db").map(str::to_owned));
-                } else {
-                    left_out += 1;
-                }
-            }
+    for (at, account) in &stored {
+        let item = &chosen.items[*at];
+        if is_given(item, account) {
+            let kind = if item.kind == Kind::Users { "user" } else { "role" };
+            accounts.push(format!("{kind} {}", text(account, "_id")));
+            databases.insert(text(account, "db").to_owned());
+        } else {
+            left_out += 1;
         }
     }
     if left_out > 0 {

@@ -75,29 +75,11 @@ fn after(seconds: &Bson, field: &str) -> String {
 #[cfg(test)]
 mod tests {
     use bson::doc;
-    use headwater_model::{CollectionUuid, Namespace};
 
     use super::*;
-    use crate::source::PointInTimeCollection;
 
     fn chosen(kind: Kind, options: Document, indexes: Vec<Document>) -> Chosen {
-        let name = Namespace::new("shop", "c");
-        let data = PointInTimeCollection {
-            namespace: name.clone(),
-            uuid: CollectionUuid([1; 16]),
-            options,
-            indexes,
-            documents: 0,
-            bytes: 0,
-            is_estimate: false,
-        };
-        let item = Item {
-            from: name.clone(),
-            to: name,
-            kind,
-            data: Some(data),
-            databases: None,
-        };
+        let item = Item::example("shop.c", kind, options, indexes);
         Chosen {
             items: vec![item],
             ..Chosen::default()

@@ -164,6 +164,18 @@ pub(crate) async fn rows_by_name<'a>(
     }
 }
 
+/// All documents of a collection that is known to be small, such as accounts or settings.
+pub(crate) async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceFault> {
+    let (mut rows, mut all) = (source.rows(uuid, None).await?, Vec::new());
+    loop {
+        let batch = rows.next_batch().await?;
+        if batch.is_empty() {
+            return Ok(all);
+        }
+        all.extend(batch.into_iter().map(|row| row.doc));
+    }
+}
+
 /// The most views that are read, to bound memory; each is a document of some hundred bytes.
 const VIEWS_MAX: usize = 100_000;
 
@@ -172,8 +184,8 @@ const VIEWS_MAX: usize = 100_000;
 pub struct Views {
     /// The views that can be read.
     pub views: Vec<PointInTimeView>,
-    /// Descriptions, for people, of the views whose definition is malformed.
-    pub unreadable: Vec<String>,
+    /// The views whose definition is malformed, by their `_id`.
+    pub unreadable: Vec<Namespace>,
     /// The databases of which some views are lost, each with its [`SourceFault::Lost`].
     pub lost: Vec<(String, SourceFault)>,
 }
@@ -207,12 +219,10 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
                 match PointInTimeView::read(&document) {
                     Some(view) => found.views.push(view),
                     None => {
-                        let name = document.get_str("_id").unwrap_or("a view without a name");
-                        let view = format!(
-                            "view {name} of {}: its definition does not fit a view",
-                            collection.namespace
-                        );
-                        found.unreadable.push(view);
+                        let name = document.get_str("_id").ok().and_then(Namespace::parse);
+                        found
+                            .unreadable
+                            .push(name.unwrap_or_else(|| collection.namespace.clone()));
                     }
                 }
             }

@@ -1,6 +1,6 @@
 //! Shows a time-series collection as its user defined it, from the collection of buckets that stores it. Pure.
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 
 /// Whether a collection with these options stores a time series. Its name does not decide that: from 9.0 on it is the
 /// one that its user gave it.
@@ -25,13 +25,35 @@ pub fn seen_options(buckets: &Document) -> Document {
 /// An index as the user defined it, from an index on the buckets; `None` if no user can have created it.
 pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
     if let Ok(original) = index.get_document("originalSpec") {
-        return Some(original.clone());
+        // `collMod` changes these in the stored index only.
+        let mut seen = original.clone();
+        for option in ["hidden", "expireAfterSeconds"] {
+            match index.get(option) {
+                Some(value) => seen.insert(option, value),
+                None => seen.remove(option),
+            };
+        }
+        return Some(seen);
     }
     let meta_field = buckets.get_document("timeseries").ok()?.get_str("metaField").ok();
     let key = seen_key(meta_field, index.get_document("key").ok()?)?;
     let mut seen = index.clone();
     seen.insert("key", key);
     Some(seen)
+}
+
+/// The index on the buckets that servers from 6.3 on create together with a series; `None` if it has no meta field.
+pub(crate) fn automatic_index(buckets: &Document) -> Option<Document> {
+    let series = buckets.get_document("timeseries").ok()?;
+    let (meta, time) = (series.get_str("metaField").ok()?, series.get_str("timeField").ok()?);
+    let key = doc! { "meta": 1, format!("control.min.{time}"): 1, format!("control.max.{time}"): 1 };
+    let mut index = doc! { "v": 2, "key": key, "name": format!("{meta}_1_{time}_1") };
+    index.extend(
+        buckets
+            .get("collation")
+            .map(|collation| ("collation".to_owned(), collation.clone())),
+    );
+    Some(index)
 }
 
 /// Translates the key of an index on buckets. `meta.x` is a field of the user's meta field. A field `t` is indexed as a pair:

@@ -55,7 +55,7 @@ async fn chosen(source: &InMemoryCollections, renames: &[(&str, &str)], with_use
             to: t.to_string(),
         })
         .collect();
-    let selection = Selection::new(&[], &renames, with_users).unwrap();
+    let selection = Selection::new(&[], &renames, with_users).unwrap().with_settings(true);
     choose(
         source.collections(),
         source::views(source).await.unwrap().views,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_model::{limits, readable};
+use headwater_protocol::admin::Behind;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{PastLine, ReadOptions};
 use headwater_restore::past::Lines;
@@ -40,10 +41,11 @@ impl Default for PastReads {
     }
 }
 
-/// Starts `work` in a task, which holds one of the daemon's places until it ends.
+/// Starts `work` in a task, which holds one of the daemon's places until it ends. The answer begins with
+/// what the subject lacks of the present, if it is behind.
 pub async fn answer<F>(
     reads: &PastReads,
-    subject: Subject,
+    (subject, behind): (Subject, Option<Behind>),
     options: &ReadOptions,
     work: impl FnOnce(Arc<Reading>, Lines) -> F,
 ) -> Result<ArchiveStream, Refusal>
@@ -71,6 +73,10 @@ where
     let meter = Meter::new(options.max_read_bytes.unwrap_or(limits::PAST_READ_DEFAULT_BYTES));
     let reading = Arc::new(Reading::new(subject, scratch, meter.clone(), reads.recent.clone()));
     let (sender, lines) = mpsc::channel(WAITING);
+    if let Some(behind) = behind {
+        // The channel is new, so it has room.
+        _ = sender.try_send(PastLine::Remark(behind.to_string()));
+    }
     let work = Box::pin(work(reading.clone(), Lines(sender)));
     let (writer, stream) = pipe(WAITING);
     ctx.host.clone().spawn(async move {

@@ -12,12 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::levels::Level;
 use headwater_cluster::{Command, Restore, RestoreState, State};
 use headwater_host::Backoff;
 use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::load::{LoadFault, Loaded, Settings, Target, load};
+use headwater_restore::load::{LoadFault, Loaded, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
 use headwater_restore::source::SourceFault;
 use headwater_store::objects::tidied;
@@ -26,7 +25,7 @@ use tokio::time::Instant;
 use crate::base::submit::submit;
 use crate::base::worker::{Fault, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
-use crate::restores::{StoredRequest, chosen, is_to_archive, open_whole, source_of, stored_request};
+use crate::restores::{chosen, is_to_archive, load_settings, open_whole, source_of, stored_request};
 use crate::tasks::cursors;
 use reporter::ProgressReporter;
 
@@ -250,13 +249,14 @@ async fn carry_out(
     let kept = stored_request(id, &restore)?;
     let cursor = cursors::read(&set, id, &restore.cursor_json).await?;
     let begun = !restore.cursor_json.is_empty();
+    let settings = |version: &str| load_settings(&kept.request, version, set.ctx.control.state().level);
     let ended = match &kept.request.to {
         Destination::Archive => return Err(RestoreError::Final("it has no server to go to".into())),
         Destination::Uri(uri) => {
             let (source, version) = source_of(&set, id, &restore, &reporter.skipped).await?;
             let chosen = chosen(&*source, &kept.request).await?;
             reporter.expect(chosen.bytes());
-            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&set, &kept, &version));
+            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&version));
             load(&*source, &chosen, &target, &settings, cursor, &*reporter).await
         }
         Destination::Cluster(targets) => {
@@ -266,7 +266,7 @@ async fn carry_out(
             let (old, version) = opened.into_old_cluster(&kept.request).await?;
             reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
             let new = new_cluster(set.id.set(), targets, begun, &reporter).await?;
-            rebuild(&old, &new, &settings(&set, &kept, &version), cursor, &*reporter).await
+            rebuild(&old, &new, &settings(&version), cursor, &*reporter).await
         }
     };
     ended.map_err(|e| match e {
@@ -274,15 +274,6 @@ async fn carry_out(
         LoadFault::Keep(_) | LoadFault::Source(SourceFault::Away(_)) => RestoreError::Passing(e.to_string()),
         other => RestoreError::Final(other.to_string()),
     })
-}
-
-fn settings(set: &ReplicaSetContext, kept: &StoredRequest, version: &str) -> Settings {
-    let mut settings = Settings::new(version);
-    settings.drop = kept.request.drop;
-    settings.allow_older_target = kept.request.allow_older_target;
-    // A node of the first release may take the restore over, and has no field for what was left out.
-    settings.leaves_out = set.ctx.control.state().level >= Level::SECOND;
-    settings
 }
 
 /// Connects to a target. `begun` means that the connection string has worked before, so an error now, such as in DNS, may pass.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use headwater_cluster::command::RestoreProgress;
-use headwater_cluster::levels::Level;
 use headwater_cluster::restores::{end_time, kept_remarks};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_protocol::agent::Refusal;
@@ -16,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
+use crate::restores::kept_lists;
 use crate::tasks::cursors;
 
 /// How often progress is reported between changes of stage.
@@ -82,11 +82,9 @@ impl ProgressReporter {
         progress.state = state;
         progress.error = error;
         progress.ended_ms = end_time(&self.set.ctx.control.state(), self.set.ctx.host.clock.now_ms());
-        (progress.left_out, progress.remarks) = match self.set.ctx.control.state().level < Level::SECOND {
-            // Nodes of the first release have no field for what was left out, so it is added to the remarks.
-            true => kept_remarks(&[], &[&loaded.left_out[..], &loaded.remarks].concat()),
-            false => kept_remarks(&[self.lost(), loaded.left_out.clone()].concat(), &loaded.remarks),
-        };
+        let left_out = [self.lost(), loaded.left_out.clone()].concat();
+        (progress.left_out, progress.remarks) =
+            kept_lists(self.set.ctx.control.state().level, &left_out, &loaded.remarks);
         if state == RestoreState::Finished {
             progress.step = "finished".to_owned();
             progress.cursor_json.clear();

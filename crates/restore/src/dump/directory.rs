@@ -65,6 +65,11 @@ fn io(path: &Path) -> impl FnOnce(std::io::Error) -> DirectoryFault + '_ {
     }
 }
 
+/// The mode of a new file, before the umask. Accounts have the hashes of their passwords, so only the owner may read them.
+pub fn file_mode(has_accounts: bool) -> u32 {
+    if has_accounts { 0o600 } else { 0o666 }
+}
+
 /// Checks whether a new directory can get the name `root`: it must be free, or that of an empty directory.
 pub fn check_root(root: &Path) -> Result<(), DirectoryFault> {
     let fixed = |what| DirectoryFault::Fixed {
@@ -201,7 +206,15 @@ impl DirectoryWriter {
                 fs::create_dir_all(folder).await.map_err(io(folder))?;
             }
             let is_new = self.begun.insert(path.clone());
-            let opened = OpenOptions::new().append(true).create_new(is_new).open(&path).await;
+            let has_accounts =
+                namespace.db == "admin" && matches!(namespace.coll.as_str(), "system.users" | "system.roles");
+            let mut options = OpenOptions::new();
+            let opened = options
+                .append(true)
+                .create_new(is_new)
+                .mode(file_mode(has_accounts))
+                .open(&path)
+                .await;
             let file = opened.map_err(|e| match e.kind() {
                 std::io::ErrorKind::AlreadyExists => DirectoryFault::Shared {
                     namespace: namespace.clone(),

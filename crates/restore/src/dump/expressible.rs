@@ -1,11 +1,14 @@
-//! Removes definitions that the metadata of a dump cannot express. Metadata are extended JSON: text is UTF-8, and some field
-//! names denote a type. Tools would misinterpret a definition with such a name, or refuse the whole dump. Pure.
+//! Fits what is restored to a dump, and says what its user must do for mongorestore to give the same result as a load. Pure.
+//!
+//! The metadata of a dump are extended JSON: text is UTF-8, and some field names denote a type. Tools would misinterpret a
+//! definition with such a name, or refuse the whole dump, so it is left out.
 
-use bson::Bson;
+use bson::{Bson, Document};
 
 use crate::definitions;
-use crate::load::{never_expiring, widened};
+use crate::load::{index_of, never_expiring, widened};
 use crate::naming::{Chosen, Item, Kind};
+use crate::timeseries::{automatic_index, seen_index};
 
 /// Names that denote a type if they are the first of a document.
 const TYPES: [&str; 18] = [
@@ -29,8 +32,7 @@ const TYPES: [&str; 18] = [
     "$ref",
 ];
 
-/// Removes definitions that a dump cannot express, and widens bounds that are too small for the documents. Adds a remark
-/// for each change.
+/// Leaves out the definitions that a dump cannot express. Adds a remark for each change, and for each step after the dump.
 pub fn expressible(mut chosen: Chosen) -> Chosen {
     let mut left_out = Vec::new();
     chosen.items.retain(|item| match &item.kind {
@@ -43,14 +45,61 @@ pub fn expressible(mut chosen: Chosen) -> Chosen {
     for item in &mut chosen.items {
         left_out.extend(leave_out(item));
         chosen.remarks.extend(widen(item));
+        if let Some((gives, replaced)) = fit_automatic_index(item) {
+            match replaced {
+                Some(index) => chosen.left_out.push(format!(
+                    "{}: {gives}, which conflicts with it",
+                    index_of(&index, &item.to)
+                )),
+                None => chosen
+                    .remarks
+                    .push(format!("{gives}, which it lacked: drop it afterwards")),
+            }
+        }
+        chosen.left_out.extend(untranslatable(item));
     }
-    let remark = |what: String| {
-        format!(
-            "{what} is left out: a dump cannot express text that is not UTF-8, nor names such as $date in a definition"
-        )
-    };
-    chosen.remarks.extend(left_out.into_iter().map(remark));
+    let why = "a dump cannot express text that is not UTF-8, nor names such as $date in a definition";
     chosen
+        .left_out
+        .extend(left_out.into_iter().map(|what| format!("{what}: {why}")));
+    if let Some(item) = chosen.items.iter().find(|item| item.is_validated()) {
+        chosen.remarks.push(format!(
+            "{} validates its documents: run mongorestore with --bypassDocumentValidation, or it skips those that are not valid",
+            item.to
+        ));
+    }
+    chosen
+}
+
+/// The indexes of a series that only the server itself can create.
+fn untranslatable(item: &Item) -> Vec<String> {
+    let series = item.data.iter().filter(|_| item.kind == Kind::TimeSeries);
+    let indexes = series.flat_map(|data| {
+        data.indexes
+            .iter()
+            .map(|index| (index, seen_index(&data.options, index)))
+    });
+    let line = |index| format!("{}: only the server itself can create it", index_of(index, &item.to));
+    let own = indexes.filter(|(index, seen)| seen.is_none() && !index.contains_key("clustered"));
+    own.map(|(index, _)| line(index)).collect()
+}
+
+/// A dump cannot keep the server from creating the automatic index of a series, and mongorestore fails on an index that
+/// conflicts with that one. Returns a sentence about the automatic index, and the one that it takes the place of.
+fn fit_automatic_index(item: &mut Item) -> Option<(String, Option<Document>)> {
+    let data = item.data.as_mut().filter(|_| item.kind == Kind::TimeSeries)?;
+    let automatic = automatic_index(&data.options).filter(|index| !data.indexes.contains(index))?;
+    let name = automatic.get_str("name").ok()?;
+    let gives = format!(
+        "mongorestore gives {} the index {name} on MongoDB 6.3 or later",
+        item.to
+    );
+    let conflicts = |index: &&mut Document| {
+        let is_same = |field: &str| index.get(field) == automatic.get(field);
+        is_same("name") || ["key", "collation", "partialFilterExpression"].into_iter().all(is_same)
+    };
+    let replaced = data.indexes.iter_mut().find(conflicts);
+    Some((gives, replaced.map(|other| std::mem::replace(other, automatic.clone()))))
 }
 
 /// Widens a capped collection that holds more than its bounds allow: a restore of the dump would drop its oldest documents.
@@ -79,8 +128,7 @@ fn leave_out(item: &mut Item) -> Vec<String> {
     data.indexes.retain(|index| {
         let is_written = !index.values().any(is_beyond_json);
         if !is_written {
-            let name = index.get("name").map(definitions::shown).unwrap_or_default();
-            left_out.push(format!("index {name} of {from}"));
+            left_out.push(index_of(index, &from));
         }
         is_written
     });
@@ -103,30 +151,14 @@ fn is_beyond_json(value: &Bson) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use bson::{Document, doc};
-    use headwater_model::{CollectionUuid, Namespace};
+    use bson::doc;
+    use headwater_model::Namespace;
 
     use super::*;
-    use crate::source::{PointInTimeCollection, PointInTimeView};
+    use crate::source::PointInTimeView;
 
     fn item(name: &str, kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
-        let name = Namespace::new("shop", name);
-        let data = PointInTimeCollection {
-            namespace: name.clone(),
-            uuid: CollectionUuid([1; 16]),
-            options,
-            indexes,
-            documents: 0,
-            bytes: 0,
-            is_estimate: false,
-        };
-        Item {
-            from: name.clone(),
-            to: name,
-            data: (!matches!(kind, Kind::View(_))).then_some(data),
-            kind,
-            databases: None,
-        }
+        Item::example(&format!("shop.{name}"), kind, options, indexes)
     }
 
     #[test]
@@ -181,9 +213,9 @@ mod tests {
         let data = written.items[1].data.as_ref().unwrap();
         assert_eq!((data.options.len(), data.indexes.len()), (1, 1));
         let left_out: Vec<&str> = written
-            .remarks
+            .left_out
             .iter()
-            .filter_map(|remark| remark.split(" is left out").next())
+            .filter_map(|line| line.split(": ").next())
             .collect();
         assert_eq!(left_out, ["view shop.v", "validator of shop.c", "index odd of shop.c"]);
     }

@@ -68,7 +68,7 @@ mod tests {
             to: Namespace::new("shop", "new"),
             kind,
             data,
-            databases: None,
+            scope: None,
         }
     }
 

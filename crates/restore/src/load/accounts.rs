@@ -47,7 +47,7 @@ fn way(kind: &Kind) -> Option<Way> {
 
 impl Load<'_> {
     /// Restores roles and users.
-    pub(super) async fn accounts(&self, remarks: &mut Vec<String>) -> Result<(), LoadFault> {
+    pub(super) async fn accounts(&self) -> Result<(), LoadFault> {
         // Roles come first, because a user can only have roles that exist.
         let roles = self.items.iter().filter(|(item, _)| item.kind == Kind::Roles);
         let users = self.items.iter().filter(|(item, _)| item.kind == Kind::Users);
@@ -59,7 +59,7 @@ impl Load<'_> {
             let new: Vec<Bytes> = accounts.iter().filter(is_new).cloned().collect();
             if new.len() < accounts.len() {
                 let kept = accounts.len() - new.len();
-                remarks.push(format!(
+                self.ledger.add_remark(format!(
                     "{kept} of the {}s are at the target already and stay as they are",
                     way.name
                 ));

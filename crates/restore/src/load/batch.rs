@@ -122,6 +122,9 @@ impl Writer {
         if to.raw_data {
             self.boolean("rawData", true);
         }
+        if to.keeps_empty_timestamps {
+            self.boolean("bypassEmptyTsReplacement", true);
+        }
         self.majority();
     }
 

@@ -2,6 +2,7 @@
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
+use headwater_model::Namespace;
 
 use super::data_collection::DataCollection;
 use super::features::Features;
@@ -12,6 +13,8 @@ use crate::timeseries;
 /// How an item is created.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreatePlan {
+    /// The name under which it is created: its own, or a temporary one.
+    pub name: Namespace,
     /// The `create` command; `None` for what every server has already.
     pub create: Option<Document>,
     /// Where the documents go.
@@ -23,57 +26,72 @@ pub(super) struct CreatePlan {
     /// The `collMod` that sets the bounds of a capped collection that holds more than they allow, once all documents are counted:
     /// until then the server would drop the oldest.
     pub bounds: Option<Document>,
-    /// What could not be preserved, for people.
+    /// Whether the index that the server adds to a new series is dropped, because the series had another one or none.
+    pub drops_automatic_index: bool,
+    /// What the target gets in another form, for people.
     pub remarks: Vec<String>,
+    /// What it cannot get, with the reason.
+    pub left_out: Vec<(String, String)>,
 }
 
 impl CreatePlan {
     /// For what every server has already.
-    fn nothing(item: &Item) -> CreatePlan {
+    fn nothing(name: &Namespace) -> CreatePlan {
         CreatePlan {
+            name: name.clone(),
             create: None,
-            data: DataCollection::ordinary(item.to.clone()),
+            data: DataCollection::ordinary(name.clone()),
             indexes: Vec::new(),
             expire: None,
             bounds: None,
+            drops_automatic_index: false,
             remarks: Vec::new(),
+            left_out: Vec::new(),
         }
     }
 }
 
-/// Decides how an item is created at a target with these features.
-pub(super) fn making(item: &Item, features: Features) -> CreatePlan {
+/// Decides how an item is created under the name `at`, at a target with these features.
+pub(super) fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
     let (Some(data), to) = (&item.data, &item.to) else {
         return match &item.kind {
             Kind::View(view) => {
                 let mut create = doc! {
-                    "create": &item.to.coll, "viewOn": &view.view_on, "pipeline": Bson::Array(view.pipeline.clone()),
+                    "create": &at.coll, "viewOn": &view.view_on, "pipeline": Bson::Array(view.pipeline.clone()),
                 };
                 if let Some(collation) = &view.collation {
                     create.insert("collation", collation.clone());
                 }
                 CreatePlan {
                     create: Some(create),
-                    ..CreatePlan::nothing(item)
+                    ..CreatePlan::nothing(at)
                 }
             }
-            _ => CreatePlan::nothing(item),
+            _ => CreatePlan::nothing(at),
         };
     };
     let (known, remarks) = features.options(&data.options, to);
     let mut making = CreatePlan {
-        data: DataCollection::of(item, &known, features),
+        data: DataCollection::of(item, at, &known, features),
         remarks,
-        ..CreatePlan::nothing(item)
+        ..CreatePlan::nothing(at)
     };
     let options = match item.kind {
         Kind::Collection => known,
         Kind::TimeSeries => timeseries::seen_options(&known),
         // Accounts and settings are merged into collections that every server has.
-        _ => return CreatePlan::nothing(item),
+        _ => return CreatePlan::nothing(at),
     };
 
-    let mut create = doc! { "create": &to.coll };
+    if data.options.get_bool("recordPreImages").is_ok_and(|is_on| is_on) && !options.contains_key("recordPreImages") {
+        let why = "the target does not know it; run collMod with changeStreamPreAndPostImages: { enabled: true }";
+        making
+            .left_out
+            .push((format!("recordPreImages of {to}"), why.to_owned()));
+    }
+    making.drops_automatic_index =
+        timeseries::automatic_index(&data.options).is_some_and(|index| !data.indexes.contains(&index));
+    let mut create = doc! { "create": &at.coll };
     for (name, value) in options {
         match name.as_str() {
             // State of the source server, not options.
@@ -85,7 +103,7 @@ pub(super) fn making(item: &Item, features: Features) -> CreatePlan {
                     ));
                 }
             }
-            "expireAfterSeconds" => making.expire = Some(doc! { "collMod": &to.coll, "expireAfterSeconds": value }),
+            "expireAfterSeconds" => making.expire = Some(doc! { "collMod": &at.coll, "expireAfterSeconds": value }),
             _ => {
                 create.insert(name, value);
             }
@@ -104,9 +122,9 @@ pub(super) fn making(item: &Item, features: Features) -> CreatePlan {
             match item.kind {
                 Kind::TimeSeries => match timeseries::seen_index(&data.options, index) {
                     Some(index) => making.indexes.push(features.index(verbatim(index, &data.options))),
-                    None => making.remarks.push(format!(
-                        "index {name} of {to} is left out: only the server itself can create it"
-                    )),
+                    None => making
+                        .left_out
+                        .push((index_of(index, to), "only the server itself can create it".to_owned())),
                 },
                 _ => making
                     .indexes
@@ -116,6 +134,12 @@ pub(super) fn making(item: &Item, features: Features) -> CreatePlan {
     }
     making.create = Some(create);
     making
+}
+
+/// The name of an index in the list of what was left out.
+pub(crate) fn index_of(index: &Document, to: &Namespace) -> String {
+    let name = index.get("name").map(crate::definitions::shown).unwrap_or_default();
+    format!("index {name} of {to}")
 }
 
 /// The command that creates the collection of an item's documents under the UUID that it had; `None` for an item without
@@ -268,7 +292,7 @@ pub(super) fn number(value: &Bson) -> Option<i64> {
 
 /// An index without what one server lists and another refuses: the namespace, which servers before 4.4 wrote into every
 /// index, and the collation `simple`, which servers from 9.0 on list for indexes of version 1.
-fn compatible(index: &Document) -> Document {
+pub(super) fn compatible(index: &Document) -> Document {
     let mut index = index.clone();
     index.remove("ns");
     if is_of_version_1(&index) {
@@ -315,29 +339,15 @@ pub(super) fn without_collation_version(command: &Document) -> Option<Document> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headwater_model::{CollectionUuid, Namespace};
 
     fn making(item: &Item) -> CreatePlan {
-        super::making(item, Features::of_release((6, 0)))
+        super::making(item, &item.to, Features::of_release((6, 0)))
     }
 
     fn item(kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
-        let from = Namespace::new("shop", "old");
-        let data = PointInTimeCollection {
-            namespace: from.clone(),
-            uuid: CollectionUuid([1; 16]),
-            options,
-            indexes,
-            documents: 0,
-            bytes: 0,
-            is_estimate: false,
-        };
         Item {
-            from,
             to: Namespace::new("shop", "new"),
-            kind,
-            data: Some(data),
-            databases: None,
+            ..Item::example("shop.old", kind, options, indexes)
         }
     }
 
@@ -401,7 +411,7 @@ mod tests {
         let item = item(Kind::TimeSeries, options, vec![]);
         let created = |release| {
             let features = Features::of_release(release);
-            let command = with_uuid(&item, &super::making(&item, features), features).unwrap();
+            let command = with_uuid(&item, &super::making(&item, &item.to, features), features).unwrap();
             let entry = command.get_array("applyOps").unwrap()[0].as_document().unwrap().clone();
             entry.get_document("o").unwrap().clone()
         };

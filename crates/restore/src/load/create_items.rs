@@ -1,7 +1,7 @@
-//! Creates collections and views, without documents.
+//! Creates collections, without documents.
 //!
-//! Another client may take a name after this load claimed it. So only two things are ever dropped: what the user asked to drop,
-//! and what an earlier attempt of this load created.
+//! Another client may take a name after this load claimed it. So only two things are ever dropped: what the user asked to
+//! replace, and what an earlier attempt of this load created.
 //!
 //! All collections are created, and the cursor with their UUIDs is saved, before the first document is written. So after an
 //! interruption a collection is ours if it has the UUID in the cursor, or if its name is only claimed there and it is empty.
@@ -10,7 +10,6 @@ use bson::{Document, doc};
 use headwater_model::Namespace;
 
 use super::create::{self, CreatePlan, without_collation_version};
-use super::data_collection::DataCollection;
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadFault, Stage};
 use crate::naming::{Item, Kind};
@@ -22,12 +21,16 @@ impl Load<'_> {
     /// Creates an item's collection, unless an earlier attempt did.
     pub(super) async fn begin(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
         let Some(data) = &item.data else { return Ok(()) };
-        match self.ledger.stage(&item.to) {
-            Some(Stage::Done { .. }) => return Ok(()),
-            Some(Stage::Counted { uuid, .. }) => return self.is_still_there(item, uuid).await,
+        let made = match self.ledger.stage(&item.to) {
+            Some(Stage::Counted { uuid, .. }) => Some(uuid),
             // Continuing in the middle of a capped collection could change its order. They are usually small, so start it again.
-            Some(Stage::Documents { uuid, .. }) if !data.is_capped() => return self.is_still_there(item, uuid).await,
-            _ => {}
+            Some(Stage::Documents { uuid, .. }) if !data.is_capped() => Some(uuid),
+            _ => None,
+        };
+        if let Some(made) = made
+            && self.continues(item, making, made).await?
+        {
+            return Ok(());
         }
         let mut late = if self.resumed { LATE_CREATES } else { 0 };
         loop {
@@ -39,43 +42,47 @@ impl Load<'_> {
                 created => break created?,
             }
         }
+        let uuid = self.made(item, making).await?;
+        if making.drops_automatic_index {
+            let command = doc! { "dropIndexes": &making.name.coll, "index": "*", "writeConcern": majority() };
+            self.target.run(&making.name.db, &command).await?;
+        }
         let stage = Stage::Documents {
             after: None,
             documents: 0,
             bytes: 0,
-            uuid: self.made(item, &making.data).await?,
+            uuid,
         };
         self.ledger.advance(&item.to, stage).await
     }
 
-    /// Checks that the collection is still the one that the load created. A resumed load must not write into another one that
+    /// Whether the collection that an earlier attempt created still exists. A resumed load must not write into another one that
     /// took the name.
-    async fn is_still_there(&self, item: &Item, made: Option<String>) -> Result<(), LoadFault> {
-        let there = self.there(item).await?;
+    async fn continues(&self, item: &Item, making: &CreatePlan, made: Option<String>) -> Result<bool, LoadFault> {
+        let there = self.there(item, &making.name).await?;
         // The cursor has no UUID if an older version saved it, or if the server does not report UUIDs.
         if made.is_none() || there.iter().any(|there| there.uuid == made) {
-            return Ok(());
+            return Ok(true);
         }
-        Err(already_exists(&item.to))
+        if making.name != item.to && self.there(item, &item.to).await?.iter().any(|there| there.uuid == made) {
+            // That attempt renamed it, and ended before it could save the cursor.
+            return self.replace(item, making).await.map(|()| true);
+        }
+        match there.is_empty() || self.settings.drop {
+            true => Ok(false),
+            false => Err(already_exists(&making.name)),
+        }
     }
 
-    /// What has the name of an item at the target, or that of its buckets.
-    async fn there(&self, item: &Item) -> Result<Vec<ExistingItem>, LoadFault> {
-        let (name, buckets) = (&item.to, item.to_data());
-        self.target.there(&name.db, &[&name.coll, &buckets.coll]).await
-    }
-
-    /// Creates a view.
-    pub(super) async fn begin_view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
-        self.drop_existing(item, making).await?;
-        match self.create(&item.to, making).await {
-            Err(LoadFault::Definition { detail, .. }) => self.leave_out(item, detail).await,
-            created => created,
-        }
+    /// What has this name at the target, or that of the buckets which the item would have under it.
+    pub(super) async fn there(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadFault> {
+        self.target
+            .there(&name.db, &[&name.coll, &item.data_of(name).coll])
+            .await
     }
 
     /// Records a collection or view that the target refuses, so that the load reports it at the end and restores everything else.
-    async fn leave_out(&self, item: &Item, why: String) -> Result<(), LoadFault> {
+    pub(super) async fn leave_out(&self, item: &Item, why: String) -> Result<(), LoadFault> {
         self.ledger.leave_out(item.to.to_string(), why);
         self.ledger
             .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
@@ -84,8 +91,8 @@ impl Load<'_> {
 
     /// The UUID of a collection that was just created. A `create` also succeeds if a collection with the same options exists: if
     /// it has documents, it is not ours.
-    async fn made(&self, item: &Item, data: &DataCollection) -> Result<Option<String>, LoadFault> {
-        let there = self.there(item).await?;
+    async fn made(&self, item: &Item, making: &CreatePlan) -> Result<Option<String>, LoadFault> {
+        let (there, data) = (self.there(item, &making.name).await?, &making.data);
         if self.target.is_empty(data).await? {
             Ok(there.into_iter().find_map(|there| there.uuid))
         } else {
@@ -93,19 +100,19 @@ impl Load<'_> {
         }
     }
 
-    /// Drops what has an item's name, if that is allowed. In a first attempt `create` itself refuses a name that is taken. A
+    /// Drops what has the name of `making`, if that is allowed. In a first attempt `create` itself refuses a name that is taken. A
     /// `create` with a UUID would instead rename the other collection, so the name is checked here.
-    async fn drop_existing(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn drop_existing(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
         if self.settings.drop {
             // This process may have been paused while another one took over the restore and finished it. Check ownership before
             // dropping anything.
             self.ledger.confirm_ownership().await?;
-            return self.drop(item, making).await;
+            return self.drop(item, &making.name).await;
         }
         if !self.resumed && !self.settings.keep_uuids {
             return Ok(());
         }
-        let there = self.there(item).await?;
+        let there = self.there(item, &making.name).await?;
         for there in &there {
             if !self.is_ours(item, making, there).await? {
                 return Err(already_exists(&Namespace::new(&item.to.db, &there.name)));
@@ -113,7 +120,7 @@ impl Load<'_> {
         }
         match there.is_empty() {
             true => Ok(()),
-            false => self.drop(item, making).await,
+            false => self.drop(item, &making.name).await,
         }
     }
 
@@ -147,15 +154,17 @@ impl Load<'_> {
         }
     }
 
-    /// Drops what has an item's name, and the buckets.
-    async fn drop(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
-        self.drop_collection(&item.to).await?;
-        // If the buckets are addressed by the name of their series, the server has dropped them with it. From 9.0 on it
-        // refuses a command that names them.
-        match making.data.name == item.to {
-            true => Ok(()),
-            false => self.drop_collection(&making.data.name).await,
+    /// Drops what has a name, and the buckets that the item would have under it.
+    pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadFault> {
+        self.drop_collection(name).await?;
+        if *name == item.to {
+            self.outcomes.record_absence(name);
         }
+        // The server drops the buckets together with their view. Only those without a view are left.
+        if item.kind == Kind::TimeSeries && !self.there(item, name).await?.is_empty() {
+            self.drop_collection(&item.data_of(name)).await?;
+        }
+        Ok(())
     }
 
     async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadFault> {
@@ -173,7 +182,7 @@ impl Load<'_> {
         let with_uuid = create::with_uuid(item, making, self.features).filter(|_| self.settings.keep_uuids);
         if let Some(mut command) = with_uuid {
             command.insert("writeConcern", majority());
-            self.create_with_what_it_takes(&item.to_data(), &command).await?;
+            self.create_with_what_it_takes(&item.to, &command).await?;
             if item.kind != Kind::TimeSeries {
                 return Ok(());
             }
@@ -181,7 +190,8 @@ impl Load<'_> {
         self.create(&item.to, making).await
     }
 
-    async fn create(&self, name: &Namespace, making: &CreatePlan) -> Result<(), LoadFault> {
+    /// Runs the `create` command of a plan. `name` is that of its item, for messages.
+    pub(super) async fn create(&self, name: &Namespace, making: &CreatePlan) -> Result<(), LoadFault> {
         let Some(create) = &making.create else { return Ok(()) };
         let mut command = create.clone();
         command.insert("writeConcern", majority());
@@ -236,7 +246,7 @@ fn stores(item: &Item, there: &ExistingItem) -> bool {
     }
 }
 
-fn already_exists(name: &Namespace) -> LoadFault {
+pub(super) fn already_exists(name: &Namespace) -> LoadFault {
     LoadFault::Taken {
         what: format!("create of {name}"),
     }
@@ -248,13 +258,7 @@ mod tests {
 
     #[test]
     fn the_documents_of_a_series_are_found_however_the_target_stores_it() {
-        let item = |kind| Item {
-            from: Namespace::new("shop", "ts"),
-            to: Namespace::new("shop", "ts"),
-            kind,
-            data: None,
-            databases: None,
-        };
+        let item = |kind| Item::example("shop.ts", kind, doc! {}, Vec::new());
         let (series, plain) = (item(Kind::TimeSeries), item(Kind::Collection));
         for (item, name, kind, has_uuid, expected) in [
             (&series, "ts", "timeseries", false, false),

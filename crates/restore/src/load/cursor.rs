@@ -1,6 +1,6 @@
 //! How far a load is, in a form that the caller saves and passes back after an interruption. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_model::Namespace;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// The name was free, or its collection may be dropped. If this load created the collection already, it is empty.
+    /// The name was free, or its collection may be replaced. If this load created the collection already, it is empty.
     Claimed,
     /// The collection was created with its options, and all documents up to `after` are durable at the target.
     Documents {
@@ -35,7 +35,7 @@ pub enum Stage {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         uuid: Option<String>,
     },
-    /// Indexes and everything else were created, too.
+    /// Indexes and everything else were created too, and the collection has its own name.
     Done {
         /// Number of documents.
         documents: u64,
@@ -60,6 +60,9 @@ impl Stage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     stages: BTreeMap<String, Stage>,
+    /// The collections that are written under a temporary name until they are done. Since feature level 3.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    aside: BTreeSet<String>,
     /// What the target refused, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     left_out: BTreeMap<String, String>,
@@ -76,6 +79,19 @@ impl Cursor {
 
     pub(super) fn set(&mut self, to: &Namespace, stage: Stage) {
         self.stages.insert(to.to_string(), stage);
+    }
+
+    /// Whether a collection is written under a temporary name; `None` if it was not started.
+    pub(super) fn is_aside(&self, to: &Namespace) -> Option<bool> {
+        self.stage(to).map(|_| self.aside.contains(&to.to_string()))
+    }
+
+    /// Starts a collection or view, unless an earlier attempt did.
+    pub(super) fn claim(&mut self, to: &Namespace, is_aside: bool) {
+        if self.stage(to).is_none() {
+            self.set(to, Stage::Claimed);
+            self.aside.extend(is_aside.then(|| to.to_string()));
+        }
     }
 
     /// Whether a collection or view has this name.

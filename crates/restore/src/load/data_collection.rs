@@ -15,6 +15,8 @@ pub(crate) struct DataCollection {
     pub raw_data: bool,
     /// Whether writes bypass the validator. Documents of the source need not fit it.
     pub bypasses_validation: bool,
+    /// Whether writes ask the server to keep empty timestamps. Otherwise an update has to put them back.
+    pub keeps_empty_timestamps: bool,
 }
 
 impl DataCollection {
@@ -24,23 +26,25 @@ impl DataCollection {
             name,
             raw_data: false,
             bypasses_validation: true,
+            keeps_empty_timestamps: false,
         }
     }
 
-    /// Where the documents of an item go. `options` are those that the collection gets.
-    pub(super) fn of(item: &Item, options: &Document, features: Features) -> DataCollection {
+    /// Where the documents of an item go that is created under `name`, with `options`.
+    pub(super) fn of(item: &Item, name: &Namespace, options: &Document, features: Features) -> DataCollection {
         let is_series = item.kind == Kind::TimeSeries;
         let raw_data = is_series && features.has_raw_data();
         // Servers refuse to bypass the validator of buckets (late releases of 7.0, and 8.3) and of this level. Every
         // document there fits its validator.
-        let is_enforced = is_series
-            || options
-                .get_str("validationLevel")
-                .is_ok_and(|level| level == "constraint");
+        let is_enforced = options
+            .get_str("validationLevel")
+            .is_ok_and(|level| level == "constraint");
         DataCollection {
-            name: if raw_data { item.to.clone() } else { item.to_data() },
+            name: if raw_data { name.clone() } else { item.data_of(name) },
             raw_data,
-            bypasses_validation: !is_enforced,
+            // The option needs a right of its own, so it is sent only where it matters.
+            bypasses_validation: item.is_validated() && !is_enforced,
+            keeps_empty_timestamps: features.keeps_empty_timestamps(),
         }
     }
 
@@ -63,29 +67,31 @@ mod tests {
     fn buckets_are_never_written_past_their_validator() {
         let series = Namespace::new("shop", "ts");
         let buckets = Namespace::new("shop", "system.buckets.ts");
-        let constraint = doc! { "validationLevel": "constraint" };
+        let constraint = doc! { "validator": { "a": 1 }, "validationLevel": "constraint" };
         for (kind, options, release, name, raw_data, bypasses_validation) in [
             (Kind::TimeSeries, doc! {}, (6, 0), &buckets, false, false),
             (Kind::TimeSeries, doc! {}, (7, 0), &buckets, false, false),
             (Kind::TimeSeries, doc! {}, (8, 3), &series, true, false),
             (Kind::TimeSeries, doc! {}, (9, 0), &series, true, false),
-            (Kind::Collection, doc! {}, (6, 0), &series, false, true),
-            (Kind::Collection, doc! {}, (9, 0), &series, false, true),
+            (Kind::Collection, doc! {}, (6, 0), &series, false, false),
+            (
+                Kind::Collection,
+                doc! { "validator": { "a": 1 } },
+                (9, 0),
+                &series,
+                false,
+                true,
+            ),
             (Kind::Collection, constraint, (9, 0), &series, false, false),
         ] {
-            let item = Item {
-                from: series.clone(),
-                to: series.clone(),
-                kind,
-                data: None,
-                databases: None,
-            };
+            let item = Item::example("shop.ts", kind, options.clone(), Vec::new());
             let expected = DataCollection {
                 name: name.clone(),
                 raw_data,
                 bypasses_validation,
+                keeps_empty_timestamps: release >= (8, 0),
             };
-            let found = DataCollection::of(&item, &options, Features::of_release(release));
+            let found = DataCollection::of(&item, &series, &options, Features::of_release(release));
             assert_eq!(found, expected, "{:?} {options} {release:?}", item.kind);
         }
     }

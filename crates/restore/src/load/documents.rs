@@ -12,7 +12,7 @@ use super::create::CreatePlan;
 use super::cursor::{Arrived, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
-use super::{Load, LoadFault, Stage};
+use super::{Load, LoadFault, Stage, advice};
 use crate::naming::{Item, Kind};
 use crate::source::{PointInTimeCollection, Row, Rows, SourceFault};
 
@@ -22,7 +22,7 @@ impl Load<'_> {
         let (Some(data), Some(Stage::Documents { uuid, .. })) = (&item.data, self.ledger.stage(&item.to)) else {
             return Ok(());
         };
-        let (documents, bytes) = self.copy(item, data, &making.data).await?;
+        let (documents, bytes) = self.copy(item, data, making).await?;
         self.count(&making.data, documents).await?;
         let counted = Stage::Counted { documents, bytes, uuid };
         self.ledger.advance(&item.to, counted).await
@@ -32,7 +32,7 @@ impl Load<'_> {
         &self,
         item: &Item,
         data: &PointInTimeCollection,
-        to: &DataCollection,
+        making: &CreatePlan,
     ) -> Result<(u64, u64), LoadFault> {
         let Some(Stage::Documents {
             after,
@@ -58,7 +58,7 @@ impl Load<'_> {
         let failed = AtomicBool::new(false);
         let sent = batches(rows)
             .take_while(|_| future::ready(!failed.load(Ordering::Relaxed)))
-            .map(|batch| async { self.send(item, to, data.is_capped(), batch?).await })
+            .map(|batch| async { self.send(item, making, data.is_capped(), batch?).await })
             .buffer_unordered(lanes);
         let mut sent = std::pin::pin!(sent);
         let mut outcome = Ok(());
@@ -82,10 +82,11 @@ impl Load<'_> {
     async fn send(
         &self,
         item: &Item,
-        to: &DataCollection,
+        making: &CreatePlan,
         is_capped: bool,
         batch: Batch,
     ) -> Result<Arrived, LoadFault> {
+        let to = &making.data;
         let name = &to.name;
         let unusable = |e: bson::error::Error| SourceFault::Document {
             namespace: name.clone(),
@@ -97,7 +98,7 @@ impl Load<'_> {
         let ours = self.resumed && !is_capped;
         let (mut reply, mut repeated) = self.insert(to, &batch, &command, ours).await?;
         if has_mixed_schema(&reply) {
-            self.allow_mixed_schema(&item.to).await?;
+            self.allow_mixed_schema(&making.name).await?;
             // The first attempt inserted the other buckets of the batch.
             (reply, _) = self.insert(to, &batch, &command, true).await?;
             repeated = true;
@@ -126,7 +127,8 @@ impl Load<'_> {
                 found: inserted,
             });
         }
-        for document in batch.documents.iter().filter(|d| batch::has_empty_timestamp(d)) {
+        let is_changed = |document: &&Bytes| !to.keeps_empty_timestamps && batch::has_empty_timestamp(document);
+        for document in batch.documents.iter().filter(is_changed) {
             if let Some(command) = batch::replace(to, document, false).map_err(unusable)? {
                 let run = self.target.run_raw(&name.db, &command).await;
                 let (reply, _) = run.map_err(|e| self.target.fault(&format!("update of {name}"), &e))?;
@@ -265,7 +267,8 @@ pub(crate) fn duplicates(reply: &Document, ours: bool) -> Result<u64, String> {
         if ours && is_there_already(error) {
             duplicates += 1;
         } else {
-            return Err(error.get_str("errmsg").unwrap_or("no details").to_owned());
+            let message = error.get_str("errmsg").unwrap_or("no details");
+            return Err(advice::refused(error.get_i32("code").unwrap_or_default(), message));
         }
     }
     Ok(duplicates)

@@ -22,15 +22,14 @@ pub enum LoadFault {
         detail: String,
     },
     /// The user may not run a command.
-    #[error(
-        "the target does not allow {what}: {detail}; give the user the roles restore and readWriteAnyDatabase on admin (on a shard of \
-         MongoDB 8.0 or later also directShardOperations), or name another one in the address"
-    )]
+    #[error("the target does not allow {what}: {detail}; {advice}")]
     Unauthorized {
         /// The command.
         what: String,
         /// The message of the server.
         detail: String,
+        /// What to do about this cause.
+        advice: String,
     },
     /// The target is not suitable.
     #[error("the target {target} cannot take a restore: {why}")]
@@ -41,7 +40,7 @@ pub enum LoadFault {
         why: String,
     },
     /// Collections exist at the target already.
-    #[error("{} at the target already: {}; restore under other names with --ns-rename, or drop them with --drop", count(.names), cite(.names))]
+    #[error("{} at the target already: {}; restore under other names with --ns-rename, or replace them with --drop", count(.names), cite(.names))]
     Exists {
         /// Their names.
         names: Vec<Namespace>,
@@ -73,8 +72,8 @@ pub enum LoadFault {
     },
     /// A collection has another number of documents than was written.
     #[error(
-        "{to} holds {found} documents, {expected} were written: another client writes to the target; stop it \
-         and restore again with --drop"
+        "{to} holds {found} documents, {expected} were written: another client writes to the target; stop it, \
+         and drop that collection"
     )]
     Count {
         /// The collection.
@@ -100,6 +99,35 @@ pub enum LoadFault {
     /// The cursor could not be saved.
     #[error("progress of the restore could not be saved: {0}")]
     Keep(String),
+    /// A part failed, and the load has restored what it could without that part.
+    #[error("{:.CAUSE_CHARACTERS$}. {states}", .first.to_string())]
+    Partial {
+        /// The first fault.
+        first: Box<LoadFault>,
+        /// The state of each collection at the target, for people.
+        states: String,
+    },
+}
+
+/// So much of the first fault is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
+const CAUSE_CHARACTERS: usize = 700;
+
+impl LoadFault {
+    /// The fault itself, or the first one of several.
+    pub fn cause(&self) -> &LoadFault {
+        match self {
+            LoadFault::Partial { first, .. } => first,
+            other => other,
+        }
+    }
+
+    /// Whether it would stop every other collection too, and may pass by itself.
+    pub(super) fn is_general(&self) -> bool {
+        matches!(
+            self,
+            LoadFault::Unreachable { .. } | LoadFault::Keep(_) | LoadFault::Source(SourceFault::Away(_))
+        )
+    }
 }
 
 fn count(names: &[Namespace]) -> String {
@@ -110,7 +138,7 @@ fn count(names: &[Namespace]) -> String {
     }
 }
 
-fn cite(names: &[Namespace]) -> String {
+pub(super) fn cite(names: &[Namespace]) -> String {
     let cited: Vec<_> = names.iter().take(5).map(Namespace::to_string).collect();
     if names.len() > cited.len() {
         format!("{}, …", cited.join(", "))

@@ -27,6 +27,8 @@ pub(super) struct Features {
     program: Release,
     /// The feature compatibility version, which decides about options and storage.
     compatibility: Release,
+    /// The third number of the program's version.
+    patch: u32,
 }
 
 impl Features {
@@ -34,7 +36,16 @@ impl Features {
         // Every server reports its version. Without one, only what the oldest servers know is sent.
         let program = release(&target.version).unwrap_or_default();
         let compatibility = release(&target.fcv).unwrap_or(program);
-        Features { program, compatibility }
+        let patch = target
+            .version
+            .split(['.', '-'])
+            .nth(2)
+            .and_then(|patch| patch.parse().ok());
+        Features {
+            program,
+            compatibility,
+            patch: patch.unwrap_or(0),
+        }
     }
 
     #[cfg(test)]
@@ -42,6 +53,7 @@ impl Features {
         Features {
             program: release,
             compatibility: release,
+            patch: 0,
         }
     }
 
@@ -49,6 +61,21 @@ impl Features {
     /// command on `system.buckets.NAME`.
     pub fn has_raw_data(self) -> bool {
         self.program >= (8, 3)
+    }
+
+    /// Whether writes take `bypassEmptyTsReplacement`. Otherwise the server replaces an empty timestamp with its own time.
+    pub fn keeps_empty_timestamps(self) -> bool {
+        match self.program {
+            (5, 0) => self.patch >= 29,
+            (6, 0) => self.patch >= 17,
+            (7, 0) => self.patch >= 13,
+            other => other >= (8, 0),
+        }
+    }
+
+    /// Whether buckets and encrypted collections can be renamed at all. 6.0.16 is the oldest server on which that was seen.
+    pub fn renames_guarded(self) -> bool {
+        (self.program, self.patch) >= ((6, 0), 16)
     }
 
     /// Whether a time series is a single collection under the name that its user gave it. Before 9.0, that name is a
@@ -74,15 +101,7 @@ impl Features {
             let value = match (name.as_str(), value) {
                 // Only the server itself may set the first, and the second is a step on the way to another level.
                 ("recordIdsReplicated" | "prepareConstraintValidationLevel", _) => continue,
-                ("recordPreImages", _) if self.program >= (7, 0) => {
-                    if *value == Bson::Boolean(true) {
-                        remarks.push(format!(
-                            "{to} records no pre-images: the target does not know recordPreImages; run collMod with \
-                             changeStreamPreAndPostImages: {{ enabled: true }}"
-                        ));
-                    }
-                    continue;
-                }
+                ("recordPreImages", _) if self.program >= (7, 0) => continue,
                 ("timeseries", Bson::Document(series)) => Bson::Document(self.bucketing(series)),
                 _ => match self.replacement(name, value) {
                     Some(instead) => {
@@ -193,7 +212,7 @@ mod tests {
                 doc! { "recordPreImages": true },
                 0,
             ),
-            ((7, 0), doc! { "recordPreImages": true }, doc! {}, 1),
+            ((7, 0), doc! { "recordPreImages": true }, doc! {}, 0),
             ((7, 0), doc! { "recordPreImages": false }, doc! {}, 0),
             ((9, 0), doc! { "recordIdsReplicated": false }, doc! {}, 0),
             ((9, 0), doc! { "prepareConstraintValidationLevel": true }, doc! {}, 0),

@@ -2,22 +2,26 @@
 //!
 //! Order, and what breaks if it is changed:
 //! 1. The target is checked and all names are claimed before anything is written, so that a refusal leaves no trace.
-//! 2. All collections are created and the cursor is saved before any document is written. So a resumed load knows which
-//!    collections are its own, and refuses those that another client created meanwhile instead of dropping them.
+//! 2. All collections of a round (see `schedule`) are created and the cursor is saved before any document is written. So a resumed
+//!    load knows which collections are its own, and refuses those that another client created meanwhile instead of dropping them.
 //! 3. Documents are written into collections without secondary indexes, several collections and batches at once. Capped
 //!    collections take one batch after the other, because their order is part of the data.
 //! 4. Each collection is counted before its indexes are built and its expiry is switched on: a TTL index or `expireAfterSeconds`
 //!    makes the server delete old documents within a minute, as it would have at the source.
-//! 5. Indexes, views and expiry follow in this order; users and roles come last, so that no application works on half a database.
+//! 5. Its definitions are verified, and only then it replaces the collection that the target has.
+//! 6. Views follow; settings, users and roles come last, so that no application works on half a database.
+//!
+//! A fault of one collection costs only that one: the others are completed, and the error lists the state of each.
 //!
 //! Every write waits for a majority of the target's members, but for a minute at most: then the load ends as if the target could
 //! not be reached. The [`Cursor`] records how far each collection is, and a load that gets its cursor back continues there.
-//! Batches that may have arrived before are sent again; a document that exists already is then one of ours. The user of the
-//! connection string needs the roles `restore` and `readWriteAnyDatabase`.
+//! Batches that may have arrived before are sent again; a document that exists already is then one of ours.
 
 mod accounts;
 mod address;
+mod advice;
 pub(crate) mod batch;
+mod compare;
 mod create;
 mod create_items;
 mod cursor;
@@ -26,17 +30,25 @@ pub(crate) mod documents;
 mod fault;
 pub(crate) mod features;
 mod finish;
+mod outcomes;
 mod preflight;
 pub(crate) mod prepare;
 mod progress;
+mod replace;
 mod rights;
+mod schedule;
+pub(crate) mod server_settings;
 pub(crate) mod target;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use headwater_model::Namespace;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::naming::{Chosen, Item, Kind};
 use crate::source::Source;
@@ -48,9 +60,17 @@ pub use preflight::{PredictedFault, predict_faults};
 pub use target::{OnBlocked, Target};
 
 use create::CreatePlan;
-pub(crate) use create::{never_expiring, widened};
+pub(crate) use create::{index_of, never_expiring, widened};
 use features::Features;
+use outcomes::Outcomes;
+use prepare::{Survey, free_bytes, needs_a_name};
 use progress::ProgressStore;
+use schedule::{Round, Schedule, schedule};
+
+/// A server keeps the files of a dropped collection for snapshot reads, five minutes by default, and until its next checkpoint.
+const FILES_GO_WITHIN: Duration = Duration::from_secs(6 * 60);
+/// Pause between two looks at the free space.
+const SPACE_EVERY: Duration = Duration::from_secs(5);
 
 /// How a load is carried out.
 #[derive(Clone, Debug)]
@@ -59,8 +79,10 @@ pub struct Settings {
     pub writers: usize,
     /// Collections that are loaded at once.
     pub collections: usize,
-    /// Whether collections that exist at the target are dropped. Otherwise they make the load refuse.
+    /// Whether collections that exist at the target are replaced. Otherwise they make the load refuse.
     pub drop: bool,
+    /// Whether a replacement may be built under a temporary name. A daemon before feature level 3 could not resume that.
+    pub sets_aside: bool,
     /// Whether the target may be older than the source. It cannot take time series then, and options that it does not
     /// know are replaced.
     pub allow_older_target: bool,
@@ -82,6 +104,7 @@ impl Settings {
             writers: 4,
             collections: 4,
             drop: false,
+            sets_aside: true,
             allow_older_target: false,
             keep_uuids: false,
             leaves_out: true,
@@ -133,7 +156,7 @@ pub struct Loaded {
     pub collections: Vec<LoadedCollection>,
     /// Differences from the source, for people.
     pub remarks: Vec<String>,
-    /// What the target refused, each with the reason. Everything else was restored.
+    /// What could not be restored, each as `what: why`. Everything else was restored.
     pub left_out: Vec<String>,
 }
 
@@ -159,43 +182,61 @@ pub async fn load(
     chosen: &Chosen,
     target: &Target,
     settings: &Settings,
-    cursor: Cursor,
+    mut cursor: Cursor,
     observer: &dyn Observer,
 ) -> Result<Loaded, LoadFault> {
     let resumed = cursor != Cursor::default();
-    let ledger = ProgressStore::new(cursor, observer);
-    ledger.step(Step::Preparing);
-    let about = prepare::examine(source, chosen, target, settings).await?;
-    let features = Features::of(&about);
-    let items = chosen.items.iter();
+    let (documents, bytes) = cursor.amount();
+    observer.progress(Step::Preparing, documents, bytes);
+    let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
+    let Schedule {
+        items, rounds, groups, ..
+    } = schedule(chosen, &survey, settings, &cursor);
+    let outcomes = Outcomes::default();
+    for (item, making) in items.iter().filter(|(item, _)| needs_a_name(item)) {
+        if !survey.has(item) {
+            outcomes.record_absence(&item.to);
+        }
+        cursor.claim(&item.to, making.name != item.to);
+        for (what, why) in &making.left_out {
+            cursor.leave_out(what.clone(), why.clone());
+        }
+    }
     let load = Load {
         source,
         target,
         settings,
-        features,
+        features: survey.features,
+        survey: &survey,
         writers: Semaphore::new(settings.writers.max(1)),
         resumed,
-        ledger,
-        items: items.map(|item| (item, create::making(item, features))).collect(),
+        ledger: ProgressStore::new(cursor, observer),
+        outcomes,
+        items,
     };
-    load.claim_names().await?;
-    load.ledger.step(Step::Documents);
-    load.each(|item, making| load.begin(item, making)).await?;
     load.ledger.persist().await?;
-    load.each(|item, making| load.documents(item, making)).await?;
-    // From here on documents may expire. Save the cursor, so that a resumed load neither counts nor writes any of them again.
-    load.ledger.persist().await?;
-    load.ledger.step(Step::Indexes);
-    load.each(|item, making| load.indexes(item, making, about.in_a_set))
-        .await?;
-    load.views().await?;
-    load.last_settings().await?;
-    load.settings().await?;
-    let mut remarks = chosen.remarks.clone();
-    load.accounts(&mut remarks).await?;
-    load.ledger.step(Step::Verifying);
-    load.each(|item, making| load.verify(item, making)).await?;
-    load.finish(remarks).await
+    load.collections(&rounds, &groups).await?;
+    let views = load
+        .items
+        .iter()
+        .enumerate()
+        .filter(|(_, (item, _))| matches!(item.kind, Kind::View(_)));
+    // One at a time, since the server checks each view against all others.
+    for (at, _) in views {
+        load.each(&[at], Step::Indexes, |item, making| load.view(item, making))
+            .await?;
+    }
+    if load.outcomes.first().is_none() {
+        let done = async {
+            load.server_settings().await?;
+            load.accounts().await
+        };
+        load.isolate(None, Step::Indexes, done.await)?;
+    }
+    let remarks = chosen.remarks.iter().cloned().chain(survey.staying(chosen));
+    let mut loaded = load.finish(remarks.collect()).await?;
+    loaded.left_out.splice(..0, chosen.left_out.iter().cloned());
+    Ok(loaded)
 }
 
 struct Load<'a> {
@@ -203,34 +244,134 @@ struct Load<'a> {
     target: &'a Target,
     settings: &'a Settings,
     features: Features,
+    survey: &'a Survey,
     writers: Semaphore,
     /// Whether an earlier attempt may have written something.
     resumed: bool,
     ledger: ProgressStore<'a>,
+    outcomes: Outcomes,
     items: Vec<(&'a Item, CreatePlan)>,
 }
 
 impl Load<'_> {
-    /// Runs `act` for every collection with documents of its own, several at once.
-    async fn each<'s, F>(&'s self, act: impl Fn(&'s Item, &'s CreatePlan) -> F) -> Result<(), LoadFault>
+    async fn collections(&self, rounds: &[Round], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadFault> {
+        for (number, round) in rounds.iter().enumerate() {
+            match round {
+                Round::Safe(round) => {
+                    if number > 0 {
+                        self.wait_for_space(round).await?;
+                    }
+                    self.round(round, groups).await?;
+                }
+                // The cause of a fault may hit the next collection too, which would then be lost as well.
+                Round::DropFirst(_) if self.outcomes.first().is_some() => {}
+                Round::DropFirst(at) => {
+                    self.each(&[*at], Step::Documents, |item, making| self.rehearse(item, making))
+                        .await?;
+                    self.round(&[*at], groups).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadFault> {
+        self.ledger.step(Step::Documents);
+        self.each(round, Step::Documents, |item, making| self.begin(item, making))
+            .await?;
+        self.ledger.persist().await?;
+        self.each(round, Step::Documents, |item, making| self.documents(item, making))
+            .await?;
+        // From here on documents may expire. Save the cursor, so that a resumed load neither counts nor writes any of them again.
+        self.ledger.persist().await?;
+        self.ledger.step(Step::Indexes);
+        self.each(round, Step::Indexes, |item, making| self.indexes(item, making))
+            .await?;
+        self.each(round, Step::Indexes, |item, making| self.limits(item, making))
+            .await?;
+        self.ledger.step(Step::Verifying);
+        self.each(round, Step::Verifying, |item, making| self.verify(item, making))
+            .await?;
+        if self.settings.drop {
+            // A resumed load does not look at a collection that was renamed, so it must find what was left out of it.
+            self.ledger.persist().await?;
+        }
+        let (mut grouped, single): (Vec<usize>, Vec<usize>) =
+            round.iter().partition(|at| groups.contains_key(&self.items[**at].0.to));
+        self.each(&single, Step::Indexes, |item, making| self.replace(item, making))
+            .await?;
+        // One at a time, so that a fault stops the rest of its group. The server is strictest with the encrypted collection.
+        grouped.sort_by_key(|at| !self.items[*at].0.is_encrypted());
+        for at in grouped {
+            let own = groups.get(&self.items[at].0.to);
+            let group: Vec<_> = groups
+                .iter()
+                .filter(|(_, first)| Some(*first) == own)
+                .map(|(name, _)| name)
+                .collect();
+            self.each(&[at], Step::Indexes, |item, making| {
+                self.replace_with(item, making, &group)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the server has deleted the files of the collections that were replaced, if the next round needs that space.
+    async fn wait_for_space(&self, round: &[usize]) -> Result<(), LoadFault> {
+        let items = || round.iter().map(|at| self.items[*at].0);
+        let bytes: u64 = items()
+            .filter_map(|item| item.data.as_ref())
+            .map(|data| data.bytes)
+            .sum();
+        let (began, db) = (Instant::now(), items().next().map(|item| item.to.db.as_str()));
+        while began.elapsed() < FILES_GO_WITHIN && free_bytes(self.target, db).await?.is_some_and(|free| free < bytes) {
+            tokio::time::sleep(SPACE_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Runs `act` for those of some items that are neither done nor failed, several at once.
+    async fn each<'s, F>(
+        &'s self,
+        some: &[usize],
+        step: Step,
+        act: impl Fn(&'s Item, &'s CreatePlan) -> F,
+    ) -> Result<(), LoadFault>
     where
         F: Future<Output = Result<(), LoadFault>>,
     {
-        let mut waiting = self.items.iter().filter(|(item, _)| is_own(item));
+        let mut waiting = some.iter();
         let mut under_way = FuturesUnordered::new();
         let mut outcome = Ok(());
         loop {
-            // After a failure no new collection is started, but those in progress are finished.
+            // After a general failure no new collection is started, but those in progress are finished.
             while outcome.is_ok()
                 && under_way.len() < self.settings.collections.max(1)
-                && let Some((item, making)) = waiting.next()
+                && let Some(at) = waiting.next()
             {
-                under_way.push(act(item, making));
+                let (item, making) = &self.items[*at];
+                let is_done = matches!(self.ledger.stage(&item.to), Some(Stage::Done { .. }));
+                if !is_done && !self.outcomes.has_failed(&item.to) {
+                    let acting = act(item, making);
+                    under_way.push(async move { self.isolate(Some(&item.to), step, acting.await) });
+                }
             }
             match under_way.next().await {
                 Some(result) => outcome = outcome.and(result),
                 None => return outcome,
             }
+        }
+    }
+
+    /// Records the fault of one part, so that the load goes on without it. Returns only a general one.
+    fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadFault>) -> Result<(), LoadFault> {
+        match result {
+            Err(fault) if !fault.is_general() => {
+                self.outcomes.record_fault(name, step, fault);
+                Ok(())
+            }
+            other => other,
         }
     }
 
@@ -244,6 +385,25 @@ impl Load<'_> {
     }
 
     async fn finish(self, mut remarks: Vec<String>) -> Result<Loaded, LoadFault> {
+        self.ledger.persist().await?;
+        if let Some((step, first)) = self.outcomes.first() {
+            self.ledger.step(step);
+            let named = self.items.iter().filter(|(item, _)| item.kind != Kind::AuthSchema);
+            let states = self.outcomes.states(named.map(|(item, making)| {
+                let stage = self
+                    .ledger
+                    .stage(&item.to)
+                    .filter(|stage| making.name == item.to || matches!(stage, Stage::Done { .. }));
+                (
+                    &item.to,
+                    stage.filter(|_| !self.ledger.is_left_out(&item.to.to_string())),
+                )
+            }));
+            return Err(LoadFault::Partial {
+                first: Box::new(first),
+                states,
+            });
+        }
         let mut collections = Vec::new();
         for (item, making) in &self.items {
             remarks.extend(making.remarks.iter().cloned());
@@ -251,9 +411,6 @@ impl Load<'_> {
                 continue;
             }
             let (documents, bytes) = self.ledger.stage(&item.to).map_or((0, 0), |s| s.amount());
-            if is_own(item) {
-                self.ledger.advance(&item.to, Stage::Done { documents, bytes }).await?;
-            }
             let (from, to) = (item.from.clone(), item.to.clone());
             collections.push(LoadedCollection {
                 from,
@@ -263,7 +420,6 @@ impl Load<'_> {
                 indexes: making.indexes.len() as u64,
             });
         }
-        self.ledger.persist().await?;
         remarks.extend(self.ledger.remarks());
         Ok(Loaded {
             collections,

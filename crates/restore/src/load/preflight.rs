@@ -5,24 +5,23 @@ use std::collections::BTreeSet;
 use bson::{Document, doc};
 use headwater_model::Namespace;
 
-use super::create::making;
-use super::features::Features;
-use super::prepare::{examine, needs_a_name};
-use super::rights;
-use super::target::{code, error_code};
-use super::{LoadFault, Settings, Target};
+use super::prepare::{Survey, databases, needs_a_name};
+use super::schedule::schedule;
+use super::{Cursor, LoadFault, Settings, Target, rights, server_settings};
 use crate::naming::{Chosen, Item};
 use crate::source::Source;
 
 /// What a plan shows about the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PredictedFault {
-    /// Collections that would be dropped at the target.
+    /// Collections that would be replaced at the target.
     pub dropped: Vec<Namespace>,
     /// What could not be checked, for people.
     pub unchecked: Vec<String>,
-    /// What the target gets in another form than the source had it, for people.
+    /// Risks, and what the target gets in another form than the source had it, for people.
     pub remarks: Vec<String>,
+    /// What the target cannot get, each as `what: why`.
+    pub left_out: Vec<String>,
 }
 
 /// Checks the target as a load would. `Err` says why a load would fail.
@@ -32,40 +31,45 @@ pub async fn predict_faults(
     target: &Target,
     settings: &Settings,
 ) -> Result<PredictedFault, LoadFault> {
-    let features = Features::of(&examine(source, chosen, target, settings).await?);
-    let mut foreseen = PredictedFault::default();
-    foreseen.remarks.extend(features.untested());
-    let made = chosen.items.iter().map(|item| making(item, features));
-    foreseen.remarks.extend(made.flat_map(|made| made.remarks));
-    let items: Vec<&Item> = chosen.items.iter().filter(|item| needs_a_name(item)).collect();
-    let databases: BTreeSet<&str> = items.iter().map(|item| item.to.db.as_str()).collect();
-    spelt_otherwise(target, &databases, &mut foreseen).await?;
-    for db in &databases {
-        let there = target.names(db).await?;
-        let of_it = items.iter().filter(|item| item.to.db == *db);
-        let taken = of_it.filter(|item| there.contains(&item.to.coll) || there.contains(&item.to_data().coll));
-        foreseen.dropped.extend(taken.map(|item| item.to.clone()));
+    let cursor = Cursor::default();
+    let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
+    let schedule = schedule(chosen, &survey, settings, &cursor);
+    let databases = databases(chosen);
+    let named = schedule.items.iter().filter(|(item, _)| needs_a_name(item));
+    let mut needed: Vec<_> = named
+        .flat_map(|(item, making)| rights::needed(item, making, settings.drop))
+        .collect();
+    if chosen.items.iter().any(Item::is_account) {
+        needed.extend(databases.iter().flat_map(|db| rights::for_accounts(db)));
     }
-    if !foreseen.dropped.is_empty() && !settings.drop {
-        return Err(LoadFault::Exists {
-            names: foreseen.dropped,
-        });
-    }
-    let status = target
-        .run("admin", &doc! { "connectionStatus": 1, "showPrivileges": true })
-        .await?;
-    let has_accounts = chosen.items.iter().any(Item::is_account);
-    let missing = rights::missing(&status, databases.iter().copied(), settings.drop, has_accounts);
-    if !missing.is_empty() {
-        return Err(LoadFault::Unauthorized {
-            what: missing.join(", "),
-            detail: "the user of the connection string has no such right".to_owned(),
-        });
-    }
+    needed.extend(server_settings::needed_rights(source, chosen).await?);
+    survey.rights.require(needed)?;
+
+    let mut foreseen = PredictedFault {
+        dropped: survey.taken(chosen),
+        remarks: schedule.warnings,
+        ..PredictedFault::default()
+    };
     foreseen
-        .unchecked
-        .push("whether the target takes every index and validator".to_owned());
-    foreseen.unchecked.push("whether its disk has enough space".to_owned());
+        .remarks
+        .extend(survey.staying(chosen).into_iter().chain(survey.features.untested()));
+    for (_, making) in schedule.items {
+        foreseen.remarks.extend(making.remarks);
+        foreseen
+            .left_out
+            .extend(making.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
+    }
+    spelt_otherwise(target, &databases, &mut foreseen).await?;
+    let unchecked = [
+        ("whether the target takes every index and validator", true),
+        ("whether its disk has enough space", survey.free_bytes.is_none()),
+        (
+            "its feature compatibility version: its user may not read that",
+            survey.about.fcv.is_empty(),
+        ),
+    ];
+    let unchecked = unchecked.into_iter().filter(|(_, is_unchecked)| *is_unchecked);
+    foreseen.unchecked.extend(unchecked.map(|(what, _)| what.to_owned()));
     Ok(foreseen)
 }
 
@@ -76,14 +80,10 @@ async fn spelt_otherwise(
     foreseen: &mut PredictedFault,
 ) -> Result<(), LoadFault> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
-    let reply = match target.try_run("admin", &list).await {
-        Ok(reply) => reply,
-        Err(e) if error_code(&e) == Some(code::UNAUTHORIZED) => {
-            let remark = "whether the target has databases whose names differ by case only: its user may not list them";
-            foreseen.unchecked.push(remark.to_owned());
-            return Ok(());
-        }
-        Err(e) => return Err(target.fault("listDatabases", &e)),
+    let Some(reply) = target.ask("admin", &list).await? else {
+        let remark = "whether the target has databases whose names differ by case only: its user may not list them";
+        foreseen.unchecked.push(remark.to_owned());
+        return Ok(());
     };
     let listed = reply.get_array("databases").into_iter().flatten();
     let names = listed.filter_map(|database| database.as_document().map(|found: &Document| found.get_str("name")));

@@ -1,62 +1,120 @@
-//! Checks before anything is written whether the target is suitable and the names are free.
+//! Surveys a target before anything is written: whether it is suitable, and what it has.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bson::RawDocument;
+use bson::{RawDocument, doc};
 use headwater_model::Namespace;
 
-use super::features::{Release, release};
+use super::create::number;
+use super::fault::cite;
+use super::features::{Features, Release, release};
+use super::rights::Rights;
 use super::target::TargetInfo;
-use super::{Load, LoadFault, Settings, Stage, Target};
-use crate::naming::{Chosen, Item, Kind};
+use super::{Cursor, LoadFault, Settings, Target};
+use crate::naming::{ASIDE, Chosen, Item, Kind};
 use crate::source::{Source, SourceFault};
 
-/// What the target reports about itself. `Err` if it cannot take the restore.
-pub(super) async fn examine(
-    source: &dyn Source,
-    chosen: &Chosen,
-    target: &Target,
-    settings: &Settings,
-) -> Result<TargetInfo, LoadFault> {
-    let about = target.about().await?;
-    let fcv = source_fcv(source).await?;
-    let needed = fcv.as_deref().unwrap_or(&settings.source_version);
-    match check_target(&about, needed, chosen, settings) {
-        None => Ok(about),
-        Some(why) => Err(LoadFault::Unfit {
-            target: target.shown().to_owned(),
-            why,
-        }),
+/// What a target has and allows.
+pub(super) struct Survey {
+    pub about: TargetInfo,
+    pub features: Features,
+    /// The collections and views of the databases that are written to.
+    pub names: BTreeSet<Namespace>,
+    pub rights: Rights,
+    /// The free space of its disk; `None` if it does not tell.
+    pub free_bytes: Option<u64>,
+}
+
+/// The databases that get collections or views.
+pub(super) fn databases(chosen: &Chosen) -> BTreeSet<&str> {
+    let named = chosen.items.iter().filter(|item| needs_a_name(item));
+    named.map(|item| item.to.db.as_str()).collect()
+}
+
+impl Survey {
+    /// Asks the target. `Err` if it cannot take a load that continues at `cursor`.
+    pub async fn of(
+        source: &dyn Source,
+        chosen: &Chosen,
+        target: &Target,
+        settings: &Settings,
+        cursor: &Cursor,
+    ) -> Result<Survey, LoadFault> {
+        let about = target.about().await?;
+        let fcv = source_fcv(source).await?;
+        let needed = fcv.as_deref().unwrap_or(&settings.source_version);
+        if let Some(why) = check_target(&about, needed, chosen, settings) {
+            let target = target.shown().to_owned();
+            return Err(LoadFault::Unfit { target, why });
+        }
+        let (databases, mut names) = (databases(chosen), BTreeSet::new());
+        for db in &databases {
+            names.extend(
+                target
+                    .names(db)
+                    .await?
+                    .into_iter()
+                    .map(|coll| Namespace::new(*db, coll)),
+            );
+        }
+        let status = target
+            .ask("admin", &doc! { "connectionStatus": 1, "showPrivileges": true })
+            .await?;
+        let survey = Survey {
+            features: Features::of(&about),
+            about,
+            names,
+            rights: status.as_ref().map(Rights::of).unwrap_or_default(),
+            free_bytes: free_bytes(target, databases.first().copied()).await?,
+        };
+        let mut names = survey.taken(chosen);
+        names.retain(|name| cursor.stage(name).is_none());
+        match names.is_empty() || settings.drop {
+            true => Ok(survey),
+            false => Err(LoadFault::Exists { names }),
+        }
+    }
+
+    /// Whether something has the name of an item, or that of its buckets.
+    pub fn has(&self, item: &Item) -> bool {
+        needs_a_name(item) && (self.names.contains(&item.to) || self.names.contains(&item.to_data()))
+    }
+
+    /// The names of the items that it has.
+    pub fn taken(&self, chosen: &Chosen) -> Vec<Namespace> {
+        let taken = chosen.items.iter().filter(|item| self.has(item));
+        taken.map(|item| item.to.clone()).collect()
+    }
+
+    /// A remark about what the patterns match at the target, and the restored instant does not have.
+    pub fn staying(&self, chosen: &Chosen) -> Option<String> {
+        let restored: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
+        let stays = |name: &&Namespace| {
+            let is_internal = name.db == "admin" || name.coll.starts_with("system.") || name.coll.starts_with(ASIDE);
+            !is_internal && !restored.contains(name) && chosen.selection.leads_to(name)
+        };
+        let names: Vec<Namespace> = self.names.iter().filter(stays).cloned().collect();
+        let advice = "drop what is newer, or the database mixes two points in time";
+        (!names.is_empty()).then(|| {
+            format!(
+                "the target keeps what the restore lacks ({}): {}; {advice}",
+                names.len(),
+                cite(&names)
+            )
+        })
     }
 }
 
-impl Load<'_> {
-    /// Claims all names at once, after checking that they are free or may be dropped.
-    pub(super) async fn claim_names(&self) -> Result<(), LoadFault> {
-        let mut there: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        let mut taken = Vec::new();
-        for (item, _) in self.items.iter().filter(|(item, _)| needs_a_name(item)) {
-            if self.ledger.stage(&item.to).is_some() {
-                continue;
-            }
-            let db = item.to.db.as_str();
-            if !there.contains_key(db) {
-                there.insert(db, self.target.names(db).await?);
-            }
-            if there[db].contains(&item.to.coll) || there[db].contains(&item.to_data().coll) {
-                taken.push(item.to.clone());
-            }
+/// A database that does not exist yet reports no disk, so `admin` is asked then.
+pub(super) async fn free_bytes(target: &Target, written: Option<&str>) -> Result<Option<u64>, LoadFault> {
+    for db in written.into_iter().chain(["admin"]) {
+        let stats = target.ask(db, &doc! { "dbStats": 1 }).await?.unwrap_or_default();
+        let [total, used] = ["fsTotalSize", "fsUsedSize"].map(|name| stats.get(name).and_then(number).unwrap_or(0));
+        if total > 0 {
+            return Ok(u64::try_from(total - used).ok());
         }
-        if !taken.is_empty() && !self.settings.drop {
-            return Err(LoadFault::Exists { names: taken });
-        }
-        for (item, _) in self.items.iter().filter(|(item, _)| needs_a_name(item)) {
-            if self.ledger.stage(&item.to).is_none() {
-                self.ledger.record_stage(&item.to, Stage::Claimed);
-            }
-        }
-        self.ledger.persist().await
     }
+    Ok(None)
 }
 
 pub(super) fn needs_a_name(item: &Item) -> bool {
@@ -273,14 +331,7 @@ mod tests {
     #[test]
     fn an_older_target_is_allowed_on_request_for_all_but_time_series_and_clusters() {
         let chosen = |kind| {
-            let name = Namespace::new("shop", "ts");
-            let item = Item {
-                from: name.clone(),
-                to: name,
-                kind,
-                data: None,
-                databases: None,
-            };
+            let item = Item::example("shop.ts", kind, doc! {}, Vec::new());
             Chosen {
                 items: vec![item],
                 ..Chosen::default()

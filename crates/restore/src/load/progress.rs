@@ -67,6 +67,13 @@ impl<'a> ProgressStore<'a> {
         self.lock().cursor.left_out().contains_key(what)
     }
 
+    /// Whether the target refused options of a collection.
+    pub fn lacks_options(&self, to: &Namespace) -> bool {
+        let (state, end) = (self.lock(), format!(" of {to}"));
+        let mut all = state.cursor.left_out().keys();
+        all.any(|what| what.ends_with(&end) && !what.contains("index "))
+    }
+
     pub fn left_out(&self) -> Vec<String> {
         let state = self.lock();
         let mut left_out: Vec<_> = state.cursor.left_out().iter().collect();
@@ -84,15 +91,10 @@ impl<'a> ProgressStore<'a> {
 
     /// Records a stage, and saves the cursor only if that is due. After an interruption some work is thus repeated.
     pub async fn advance(&self, to: &Namespace, stage: Stage) -> Result<(), LoadFault> {
-        self.record_stage(to, stage);
-        let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= INTERVAL);
-        if due { self.persist().await } else { Ok(()) }
-    }
-
-    /// Records a stage without saving the cursor. For many collections, before one [`ProgressStore::persist`].
-    pub fn record_stage(&self, to: &Namespace, stage: Stage) {
         self.lock().cursor.set(to, stage);
         self.report();
+        let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= INTERVAL);
+        if due { self.persist().await } else { Ok(()) }
     }
 
     pub async fn persist(&self) -> Result<(), LoadFault> {

@@ -1,69 +1,159 @@
 //! Checks whether a user has the privileges that a load needs. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document};
+use headwater_model::Namespace;
 
-/// Actions that a load needs in every database.
-const NEEDED: [&str; 5] = [
-    "insert",
-    "createCollection",
-    "createIndex",
-    "collMod",
-    "bypassDocumentValidation",
-];
-const TO_DROP: &str = "dropCollection";
-/// Actions that it needs to restore users and roles.
+use super::create::CreatePlan;
+use super::{LoadFault, advice};
+use crate::naming::{BUCKETS, Item, Kind};
+
+/// Actions that a load needs in each database to restore users and roles.
 const FOR_ACCOUNTS: [&str; 4] = ["viewUser", "viewRole", "createUser", "createRole"];
+/// With these actions on both names, servers allow a rename that replaces its target.
+const TO_RENAME: [&str; 4] = ["find", "insert", "createIndex", "dropCollection"];
 
-/// The privileges that are missing, from the answer to `connectionStatus` with privileges. Nothing is missing if no user is
-/// logged in: then the server either needs no login, or refuses everything.
-pub(super) fn missing<'a>(
-    status: &Document,
-    databases: impl Iterator<Item = &'a str>,
-    drops: bool,
-    has_accounts: bool,
-) -> Vec<String> {
-    let info = status.get_document("authInfo").ok();
-    let list = |name| info.and_then(|info| info.get_array(name).ok());
-    if list("authenticatedUsers").is_none_or(|users| users.is_empty()) {
-        return Vec::new();
+/// What an action applies to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Resource {
+    Collection(Namespace),
+    /// The users and roles of a database.
+    Accounts(String),
+    Server,
+}
+
+/// The privileges of a user. `None` if nobody is logged in: then the server either needs no login, or rejects everything.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rights(Option<Vec<Document>>);
+
+impl Rights {
+    /// Reads the answer to `connectionStatus` with privileges.
+    pub fn of(status: &Document) -> Rights {
+        let list = |name| status.get_document("authInfo").ok()?.get_array(name).ok();
+        let has_user = list("authenticatedUsers").is_some_and(|users| !users.is_empty());
+        let privileges = list("authenticatedUserPrivileges").filter(|_| has_user);
+        Rights(privileges.map(|all| all.iter().filter_map(Bson::as_document).cloned().collect()))
     }
-    let Some(privileges) = list("authenticatedUserPrivileges") else {
-        return Vec::new();
-    };
-    let mut missing = Vec::new();
-    for db in databases {
-        let on_it = privileges
+
+    fn allows(&self, action: &str, resource: &Resource) -> bool {
+        let grants = |privilege: &Document| {
+            let mut actions = privilege
+                .get_array("actions")
+                .into_iter()
+                .flatten()
+                .filter_map(Bson::as_str);
+            actions.any(|given| given == action || given == "anyAction")
+        };
+        let fits = |privilege: &Document| {
+            privilege
+                .get_document("resource")
+                .is_ok_and(|given| covers(given, resource))
+        };
+        self.0
+            .as_ref()
+            .is_none_or(|all| all.iter().any(|privilege| fits(privilege) && grants(privilege)))
+    }
+
+    /// The actions that the user lacks to create an item by `aside`, and to rename it over its own name.
+    pub fn lacks_to_replace(&self, item: &Item, aside: &CreatePlan) -> BTreeSet<&'static str> {
+        let names = [item.data_of(&aside.name), item.to_data()];
+        let to_rename = names
             .iter()
-            .filter_map(Bson::as_document)
-            .filter(|privilege| covers(privilege, db));
-        let allowed: BTreeSet<&str> = on_it.flat_map(actions).collect();
-        let accounts = FOR_ACCOUNTS.into_iter().filter(|_| has_accounts);
-        let needed = NEEDED.into_iter().chain(drops.then_some(TO_DROP)).chain(accounts);
-        let lacking: Vec<&str> = needed
-            .filter(|action| !allowed.contains(action) && !allowed.contains("anyAction"))
-            .collect();
-        if !lacking.is_empty() {
-            missing.push(format!("{} in {db}", lacking.join(", ")));
-        }
+            .flat_map(|name| TO_RENAME.map(|action| (action, Resource::Collection(name.clone()))));
+        let all = needed(item, aside, true).into_iter().chain(to_rename);
+        all.filter(|(action, on)| !self.allows(action, on))
+            .map(|(action, _)| action)
+            .collect()
     }
-    missing
+
+    /// Servers let only those rename buckets and encrypted collections who may block writes, as the role `restore` may.
+    pub fn may_rename_guarded(&self) -> bool {
+        self.allows("setUserWriteBlockMode", &Resource::Server)
+    }
+
+    /// Fails unless the user has all these rights.
+    pub fn require(&self, needed: impl IntoIterator<Item = (&'static str, Resource)>) -> Result<(), LoadFault> {
+        let mut lacking: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
+        for (action, on) in needed.into_iter().filter(|(action, on)| !self.allows(action, on)) {
+            let place = match on {
+                Resource::Collection(Namespace { db, coll }) if coll.starts_with(BUCKETS) => {
+                    (format!("the time series of {db}"), advice::buckets(&db))
+                }
+                Resource::Collection(Namespace { db, .. }) => (db.clone(), advice::database(&db)),
+                Resource::Accounts(db) => (format!("the accounts of {db}"), advice::ACCOUNTS.to_owned()),
+                Resource::Server => ("the server".to_owned(), advice::SETTINGS.to_owned()),
+            };
+            lacking.entry(place).or_default().insert(action);
+        }
+        let Some(((_, advice), _)) = lacking.first_key_value() else {
+            return Ok(());
+        };
+        let places = lacking
+            .iter()
+            .map(|((place, _), actions)| format!("{} in {place}", Vec::from_iter(actions.clone()).join(", ")));
+        Err(LoadFault::Unauthorized {
+            what: places.collect::<Vec<_>>().join("; "),
+            detail: "the user of the connection string has no such right".to_owned(),
+            advice: advice.clone(),
+        })
+    }
 }
 
-/// Whether a privilege applies to all collections of a database.
-fn covers(privilege: &Document, db: &str) -> bool {
-    let Ok(resource) = privilege.get_document("resource") else {
-        return false;
+/// The rights that a load needs to create a collection or view, and to drop what has its name if `drops`.
+pub(super) fn needed(item: &Item, making: &CreatePlan, drops: bool) -> Vec<(&'static str, Resource)> {
+    let has_documents = !matches!(item.kind, Kind::View(_));
+    let (own, data) = (&making.name, &making.data.name);
+    let all = [
+        ("createCollection", own, true),
+        ("dropCollection", own, drops),
+        ("insert", data, has_documents),
+        ("find", data, has_documents),
+        ("listIndexes", data, has_documents),
+        (
+            "bypassDocumentValidation",
+            data,
+            has_documents && making.data.bypasses_validation,
+        ),
+        ("createIndex", own, !making.indexes.is_empty()),
+        ("dropIndex", own, making.drops_automatic_index),
+        ("collMod", own, making.expire.is_some() || making.bounds.is_some()),
+    ];
+    let needed = all.into_iter().filter(|(.., is_needed)| *is_needed);
+    needed
+        .map(|(action, on, _)| (action, Resource::Collection(on.clone())))
+        .collect()
+}
+
+/// The rights that a load needs to restore the accounts of a database.
+pub(super) fn for_accounts(db: &str) -> impl Iterator<Item = (&'static str, Resource)> {
+    FOR_ACCOUNTS
+        .into_iter()
+        .map(|action| (action, Resource::Accounts(db.to_owned())))
+}
+
+/// Whether the resource of a privilege includes another one. An empty name stands for all but the collections of the system.
+fn covers(given: &Document, resource: &Resource) -> bool {
+    let is = |flag: &str| given.get_bool(flag).unwrap_or(false);
+    let matches = |field: &str, name: &str| {
+        given
+            .get_str(field)
+            .is_ok_and(|given| given.is_empty() || given == name)
     };
-    let text = |name| resource.get_str(name).ok();
-    resource.get_bool("anyResource").unwrap_or(false)
-        || text("collection") == Some("") && text("db").is_some_and(|of| of.is_empty() || of == db)
-}
-
-fn actions(privilege: &Document) -> impl Iterator<Item = &str> {
-    let actions = privilege.get_array("actions").into_iter().flatten();
-    actions.filter_map(Bson::as_str)
+    let in_db = |db: &str| !given.contains_key("db") || matches("db", db);
+    is("anyResource")
+        || match resource {
+            Resource::Server => is("cluster"),
+            Resource::Accounts(db) => in_db(db) && matches("collection", ""),
+            Resource::Collection(Namespace { db, coll }) => {
+                let is_named = given.get_str("collection").is_ok_and(|given| given == coll);
+                let is_among = match coll.strip_prefix(BUCKETS) {
+                    Some(series) => matches("system_buckets", series),
+                    None => !coll.starts_with("system.") && matches("collection", coll),
+                };
+                in_db(db) && (is_named || is_among)
+            }
+        }
 }
 
 #[cfg(test)]
@@ -72,39 +162,36 @@ mod tests {
 
     use super::*;
 
-    fn status(resource: Document, actions: &[&str]) -> Document {
-        let actions: Vec<Bson> = actions.iter().map(|action| Bson::from(*action)).collect();
-        doc! { "authInfo": {
-            "authenticatedUsers": [{ "user": "ann", "db": "admin" }],
-            "authenticatedUserPrivileges": [{ "resource": resource, "actions": actions }],
-        } }
-    }
-
     #[test]
     fn rights_count_where_they_are_given() {
-        let all = [&NEEDED[..], &[TO_DROP]].concat();
-        for (status, drops, want) in [
-            (
-                doc! { "authInfo": { "authenticatedUsers": [], "authenticatedUserPrivileges": [] } },
-                true,
-                &[][..],
-            ),
-            (status(doc! { "db": "", "collection": "" }, &all), true, &[]),
-            (status(doc! { "db": "shop", "collection": "" }, &all), true, &[]),
-            (status(doc! { "anyResource": true }, &["anyAction"]), true, &[]),
-            (status(doc! { "db": "", "collection": "" }, &NEEDED), false, &[]),
-            (
-                status(doc! { "db": "", "collection": "" }, &NEEDED),
-                true,
-                &["dropCollection in shop"],
-            ),
-            (
-                status(doc! { "db": "other", "collection": "" }, &all),
-                false,
-                &["insert, createCollection, createIndex, collMod, bypassDocumentValidation in shop"],
-            ),
+        let collection = |name| Resource::Collection(Namespace::parse(name).unwrap());
+        let all = [
+            collection("shop.orders"),
+            collection("shop.people"),
+            collection("shop.system.js"),
+            collection("shop.system.buckets.ts"),
+            collection("other.orders"),
+            Resource::Server,
+        ];
+        for (resource, expected) in [
+            (doc! { "db": "", "collection": "" }, "xx--x-"),
+            (doc! { "db": "shop", "collection": "" }, "xx----"),
+            (doc! { "db": "shop", "collection": "orders" }, "x-----"),
+            (doc! { "db": "", "collection": "system.js" }, "--x---"),
+            (doc! { "db": "shop", "system_buckets": "" }, "---x--"),
+            (doc! { "system_buckets": "" }, "---x--"),
+            (doc! { "cluster": true }, "-----x"),
+            (doc! { "anyResource": true }, "xxxxxx"),
         ] {
-            assert_eq!(missing(&status, ["shop"].into_iter(), drops, false), want, "{status}");
+            let rights = Rights(Some(vec![doc! { "resource": resource.clone(), "actions": ["insert"] }]));
+            let found: String = all
+                .iter()
+                .map(|on| if rights.allows("insert", on) { 'x' } else { '-' })
+                .collect();
+            assert_eq!(found, expected, "{resource}");
+            assert!(!all.iter().any(|on| rights.allows("find", on)));
         }
+        let nobody = doc! { "authInfo": { "authenticatedUsers": [], "authenticatedUserPrivileges": [] } };
+        assert!(Rights::of(&nobody).allows("insert", &Resource::Server));
     }
 }

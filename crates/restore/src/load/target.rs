@@ -13,9 +13,9 @@ use mongodb::error::{Error, ErrorKind};
 use mongodb::options::{Acknowledgment, ReadPreference, WriteConcern};
 use mongodb::{Client, Cursor};
 
-use super::address;
 use super::data_collection::DataCollection;
 use super::fault::LoadFault;
+use super::{address, advice};
 use crate::definitions;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
@@ -53,6 +53,10 @@ pub(crate) mod code {
     pub const COMMAND_NOT_SUPPORTED: i32 = 115;
     /// A bucket of a time series has fields with values of several types, and the series is not marked for that.
     pub const MIXED_SCHEMA: i32 = 408;
+    pub const WRITES_BLOCKED: i32 = 371;
+    pub const OUT_OF_DISK: i32 = 14031;
+    /// A database whose name differs by case only exists.
+    pub const OTHER_CASE: i32 = 13297;
     pub const DUPLICATE_KEY: i32 = 11000;
     pub const COLLATION_VERSION: i32 = 161;
     pub const INDEX_OPTION: i32 = 197;
@@ -61,7 +65,7 @@ pub(crate) mod code {
     pub const OF_DEFINITIONS: [i32; 17] = [2, 9, 14, 40, 52, 56, 67, 72, 73, 85, 86, 115, 166, 167, 168, 197, 224];
     pub const ASSERTIONS_FROM: i32 = 10_000;
     /// Assertions about the server's own state: shut down, interrupted, a database whose name differs by case only, a full disk.
-    pub const OF_THE_PLACE: [i32; 6] = [11600, 11601, 11602, 13297, 13388, 14031];
+    pub const OF_THE_PLACE: [i32; 6] = [11600, 11601, 11602, OTHER_CASE, STALE_CONFIG, OUT_OF_DISK];
     /// Temporary errors: the node changed its role, cannot be reached for a while, or is overloaded (462).
     pub const PASSING: [i32; 17] = [
         6, 7, 64, 89, 91, 112, 134, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436, 50, 462,
@@ -75,6 +79,7 @@ pub struct Target {
     shown: String,
     listener: Listener,
     is_waited_for: bool,
+    has_login: bool,
 }
 
 /// Called with the reason when a target cannot be written to at present, and with `None` when it can again.
@@ -101,7 +106,9 @@ impl Listener {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TargetInfo {
     pub version: String,
+    /// Empty if the user may not read it.
     pub fcv: String,
+    /// The members with data that are not hidden.
     pub hosts: BTreeSet<String>,
     pub writable: bool,
     pub sharded: bool,
@@ -144,6 +151,7 @@ impl Target {
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
+        let has_login = options.credential.is_some();
         let client = headwater_mongo::client(options).map_err(|detail| LoadFault::Uri { detail })?;
         let listener = Listener::default();
         Ok(Target {
@@ -151,6 +159,7 @@ impl Target {
             shown,
             listener,
             is_waited_for: true,
+            has_login,
         })
     }
 
@@ -169,41 +178,52 @@ impl Target {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
         let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
         let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
-        let fcv = if sharded {
-            String::new()
-        } else {
-            let reply = self
-                .run("admin", &doc! { "getParameter": 1, "featureCompatibilityVersion": 1 })
-                .await?;
-            let fcv = reply.get_document("featureCompatibilityVersion").ok();
-            fcv.and_then(|f| f.get_str("version").ok())
-                .unwrap_or_default()
-                .to_owned()
-        };
-        let hosts = hello
-            .get_array("hosts")
-            .map(|h| h.iter().filter_map(Bson::as_str).map(str::to_owned).collect());
+        let writable = hello.get_bool("isWritablePrimary").unwrap_or(false);
+        let fcv = self
+            .ask("admin", &doc! { "getParameter": 1, "featureCompatibilityVersion": 1 })
+            .await?;
+        let fcv = fcv
+            .as_ref()
+            .and_then(|reply| reply.get_document("featureCompatibilityVersion").ok());
+        let fcv = fcv
+            .and_then(|fcv| fcv.get_str("version").ok())
+            .unwrap_or_default()
+            .to_owned();
+        let hosts = ["hosts", "passives"]
+            .into_iter()
+            .flat_map(|list| hello.get_array(list))
+            .flatten();
         Ok(TargetInfo {
             version: build.get_str("version").unwrap_or_default().to_owned(),
             fcv,
-            hosts: hosts.unwrap_or_default(),
-            writable: hello.get_bool("isWritablePrimary").unwrap_or(false),
+            hosts: hosts.filter_map(Bson::as_str).map(str::to_owned).collect(),
+            writable,
             sharded,
             in_a_set: hello.contains_key("setName"),
             config_server: hello.contains_key("configsvr"),
-            shard: if sharded { None } else { self.shard(&hello).await? },
+            shard: if sharded || !writable {
+                None
+            } else {
+                self.shard(&hello).await?
+            },
         })
     }
 
-    async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadFault> {
-        match self.try_run("admin", &shard_identity::command()).await {
-            Ok(reply) => Ok(shard_identity::name(&reply)),
-            // Members of clusters have this field in every answer before 7.0.
-            Err(e) if error_code(&e) == Some(code::UNAUTHORIZED) => {
-                Ok(hello.contains_key("lastCommittedOpTime").then(String::new))
-            }
-            Err(e) => Err(self.fault("find in admin.system.version", &e)),
+    /// Runs a command that is only a precaution; `None` if the server rejects it.
+    pub(super) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadFault> {
+        match self.try_run(db, command).await {
+            Ok(reply) => Ok(Some(reply)),
+            Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),
+            Err(e) => Err(self.fault(command.keys().next().map_or("", String::as_str), &e)),
         }
+    }
+
+    async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadFault> {
+        Ok(match self.ask("admin", &shard_identity::command()).await? {
+            Some(reply) => shard_identity::name(&reply),
+            // Members of clusters have this field in every answer before 7.0.
+            None => hello.contains_key("lastCommittedOpTime").then(String::new),
+        })
     }
 
     /// A fault that resuming the load can cure.
@@ -263,12 +283,11 @@ impl Target {
             .map_err(|e| self.fault("listCollections", &e))
     }
 
-    /// The names of a collection's indexes. The driver's own listing leaves out indexes whose options it cannot read.
-    pub(super) async fn index_names(&self, db: &str, collection: &str) -> Result<BTreeSet<String>, LoadFault> {
-        let listed = self.listed(db, &doc! { "listIndexes": collection }).await;
-        let listed = listed.map_err(|e| self.fault(&format!("listIndexes of {db}.{collection}"), &e))?;
-        let names = listed.iter().filter_map(|index| index.get("name"));
-        Ok(names.map(definitions::shown).collect())
+    /// The indexes of a collection, as they are stored.
+    pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadFault> {
+        let command = data.reading(doc! { "listIndexes": &data.name.coll });
+        let listed = self.listed(&data.name.db, &command).await;
+        listed.map_err(|e| self.fault(&format!("listIndexes of {}", data.name), &e))
     }
 
     /// Runs a command, and retries it after temporary errors. Any other error of the server is a fault.
@@ -353,16 +372,18 @@ impl Target {
         match error_code(error) {
             Some(code::UNAUTHORIZED) => LoadFault::Unauthorized {
                 what: what.to_owned(),
+                advice: advice::unauthorized(&detail, self.has_login),
                 detail,
             },
             Some(code::NAMESPACE_EXISTS) => LoadFault::Taken { what: what.to_owned() },
             Some(code) if !code::PASSING.contains(&code) => LoadFault::Refused {
                 what: what.to_owned(),
-                detail,
+                detail: advice::refused(code, &detail),
             },
             _ if is_authentication(error) => LoadFault::Unauthorized {
-                what: what.to_owned(),
+                what: "the login".to_owned(),
                 detail,
+                advice: advice::WRONG_LOGIN.to_owned(),
             },
             // The server did answer, although the driver cannot read it.
             _ if is_unreadable(error) => LoadFault::Refused {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{CollectionUuid, Namespace};
 
-use super::{Accounts, BUCKETS, NamingFault, Selection, view};
+use super::{ASIDE, Accounts, BUCKETS, NamingFault, Selection, needs, view};
 use crate::source::{PointInTimeCollection, PointInTimeView};
 use crate::timeseries::is_time_series;
 
@@ -12,6 +12,9 @@ use crate::timeseries::is_time_series;
 const DB_MAX: usize = 63;
 /// Maximum length of a full name, in bytes (servers from 4.4 on).
 const NAMESPACE_MAX: usize = 255;
+/// The collection in which servers from 8.3 on keep an example of each query that has settings. Patterns may name it, but the
+/// target fills its own when it gets those settings.
+pub(crate) const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
 /// How many existing names an error message lists.
 const CITED: usize = 5;
 
@@ -24,7 +27,7 @@ pub enum Kind {
     TimeSeries,
     /// A view with the definition for its new name. It has no documents.
     View(PointInTimeView),
-    /// Settings in `config`: each document replaces the one with the same `_id`.
+    /// Settings of the server, in `config`.
     Settings,
     /// `admin.system.users`.
     Users,
@@ -45,22 +48,58 @@ pub struct Item {
     pub kind: Kind,
     /// The collection with the documents; for a time-series collection the buckets. `None` for a view.
     pub data: Option<PointInTimeCollection>,
-    /// For users and roles: the databases whose accounts are restored. `None` for all.
-    pub databases: Option<BTreeSet<String>>,
+    /// For users and roles: which are restored. `None` for all.
+    pub scope: Option<AccountScope>,
+}
+
+/// Some of the users and roles.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AccountScope {
+    /// The databases whose accounts are restored.
+    pub databases: BTreeSet<String>,
+    /// The `_id`s of further roles that these accounts have or inherit, once [`crate::accounts::name`] has read them.
+    pub roles: BTreeSet<String>,
 }
 
 impl Item {
     /// The collection that gets the documents in a dump, and at a target that stores buckets apart.
     pub fn to_data(&self) -> Namespace {
+        self.data_of(&self.to)
+    }
+
+    /// The same, if the item had another name.
+    pub(crate) fn data_of(&self, name: &Namespace) -> Namespace {
         match self.kind {
-            Kind::TimeSeries => Namespace::new(&self.to.db, format!("{BUCKETS}{}", self.to.coll)),
-            _ => self.to.clone(),
+            Kind::TimeSeries => Namespace::new(&name.db, format!("{BUCKETS}{}", name.coll)),
+            _ => name.clone(),
         }
     }
 
     /// Whether its documents are users or roles.
     pub fn is_account(&self) -> bool {
         matches!(self.kind, Kind::Users | Kind::Roles)
+    }
+
+    /// Whether the server checks each document that is written into it, other than the buckets of a series.
+    pub(crate) fn is_validated(&self) -> bool {
+        let validator = self
+            .data
+            .as_ref()
+            .and_then(|data| data.options.get_document("validator").ok());
+        // A validator that is no plain document has names that are not UTF-8, and is not empty either.
+        let has_one = self
+            .data
+            .as_ref()
+            .is_some_and(|data| data.options.contains_key("validator"));
+        self.kind == Kind::Collection && has_one && validator.is_none_or(|rules| !rules.is_empty())
+            || self.is_encrypted()
+    }
+
+    /// Whether it is a collection with Queryable Encryption.
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.data
+            .as_ref()
+            .is_some_and(|data| data.options.contains_key(needs::ENCRYPTED))
     }
 
     /// The UUID of the collection with its documents in the backup.
@@ -74,8 +113,12 @@ impl Item {
 pub struct Chosen {
     /// What is restored, sorted by name in the backup.
     pub items: Vec<Item>,
-    /// What is left out or changed although the user did not ask for it, for people.
+    /// What is changed, and what an option or a default leaves out, for people.
     pub remarks: Vec<String>,
+    /// What was asked for and cannot be restored, each as `what: why`.
+    pub left_out: Vec<String>,
+    /// What was asked for.
+    pub selection: Selection,
     /// Users and roles by name, once [`crate::accounts::name`] has read them.
     pub accounts: Vec<String>,
 }
@@ -102,76 +145,111 @@ pub fn choose(
     views: Vec<PointInTimeView>,
     selection: &Selection,
 ) -> Result<Chosen, NamingFault> {
-    let mut chosen = Chosen::default();
-    let mut offered = Vec::new();
-    for collection in collections {
-        match role(&collection) {
-            Some(Kind::Users | Kind::Roles | Kind::AuthSchema) if selection.accounts == Accounts::None => {}
-            Some(kind @ (Kind::Users | Kind::Roles | Kind::AuthSchema)) => {
-                let name = collection.namespace.clone();
-                chosen.items.push(Item {
-                    from: name.clone(),
-                    to: name,
-                    kind,
-                    data: Some(collection),
-                    databases: None,
-                });
-            }
-            Some(kind) => offered.push((seen_name(&collection), kind, Some(collection))),
-            None => {}
-        }
-    }
-    for view in views {
-        if view.view_on.starts_with(BUCKETS) {
-            if !offered
-                .iter()
-                .any(|(name, kind, _)| *kind == Kind::TimeSeries && *name == view.namespace)
-            {
-                chosen.remarks.push(format!(
-                    "{} is left out: its buckets are missing in the backup",
-                    view.namespace
-                ));
-            }
-        } else {
-            offered.push((view.namespace.clone(), Kind::View(view), None));
-        }
-    }
-    offered.sort_by(|a, b| a.0.cmp(&b.0));
-    must_match(selection, &offered.iter().map(|(name, ..)| name).collect::<Vec<_>>())?;
+    let (mut offered, left_out) = offered(collections, views, selection);
+    let is_of_accounts = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
+    let mut accounts: Vec<Item> = offered
+        .extract_if(.., |_, item| is_of_accounts(item))
+        .map(|(_, item)| item)
+        .collect();
+    must_match(selection, &offered.keys().collect::<Vec<_>>())?;
+    let settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
 
-    for (from, kind, data) in offered {
-        if !selection.includes(&from) {
-            continue;
-        }
-        let to = if kind == Kind::Settings {
-            from.clone()
-        } else {
-            selection.renamed(&from)?
+    let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
+    let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
+
+    let mut items = BTreeMap::new();
+    for (from, item) in offered.iter().filter(|(from, _)| selection.includes(from)) {
+        let to = selection.renamed(from)?;
+        let kind = match &item.kind {
+            Kind::View(view) => Kind::View(view::renamed(view, &to, selection)?),
+            kind => kind.clone(),
         };
-        check_target(&from, &to)?;
-        let kind = match kind {
-            Kind::View(view) => Kind::View(view::renamed(&view, &to, selection)?),
-            kind => kind,
-        };
-        chosen.items.push(Item {
-            from,
-            to,
-            kind,
-            data,
-            databases: None,
-        });
+        items.insert(
+            from.clone(),
+            Item {
+                to,
+                kind,
+                ..item.clone()
+            },
+        );
     }
+    needs::bring_along(&mut items, &offered, selection)?;
+    for item in items.values() {
+        check_target(&item.from, &item.to)?;
+    }
+    let mut remarks = Vec::from_iter(needs::unmet(&items, &offered));
     if selection.accounts == Accounts::OfDatabases && !selection.include.is_empty() {
-        let is_data = |item: &&Item| !item.is_account() && item.kind != Kind::AuthSchema;
-        let databases = chosen.items.iter().filter(is_data).map(|item| item.from.db.clone());
-        let databases: BTreeSet<String> = databases.collect();
-        for item in chosen.items.iter_mut().filter(|item| item.is_account()) {
-            item.databases = Some(databases.clone());
+        let scope = AccountScope {
+            databases: items.keys().map(|from| from.db.clone()).collect(),
+            roles: BTreeSet::new(),
+        };
+        for item in accounts.iter_mut().filter(|item| item.is_account()) {
+            item.scope = Some(scope.clone());
         }
     }
-    check_clashes(&chosen.items)?;
-    chosen.items.sort_by(|a, b| a.from.cmp(&b.from));
-    Ok(chosen)
+    if unfinished > 0 {
+        remarks.push(format!(
+            "the temporary collections of a restore into the source are left out: {ASIDE}* ({unfinished})"
+        ));
+    }
+    let mut withheld = Vec::new();
+    for (name, item) in settings.into_iter().filter(|(name, _)| name.coll != QUERY_SHAPES) {
+        if selection.includes_settings(&name) {
+            items.insert(name, item);
+        } else if selection.includes(&name) && item.data.is_some_and(|data| data.documents > 0) {
+            withheld.push(name.to_string());
+        }
+    }
+    if !withheld.is_empty() {
+        let names = withheld.join(", ");
+        remarks.push(format!(
+            "the settings of the server are left out ({names}); --with-settings restores them"
+        ));
+    }
+    let accounts = accounts.into_iter().filter(|_| selection.accounts != Accounts::None);
+    let mut items: Vec<Item> = items.into_values().chain(accounts).collect();
+    check_clashes(&items)?;
+    items.sort_by(|a, b| a.from.cmp(&b.from));
+    Ok(Chosen {
+        items,
+        remarks,
+        left_out,
+        selection: selection.clone(),
+        accounts: Vec::new(),
+    })
+}
+
+/// Everything that can be restored, under its name in the backup, and the selected views that cannot.
+fn offered(
+    collections: Vec<PointInTimeCollection>,
+    views: Vec<PointInTimeView>,
+    selection: &Selection,
+) -> (BTreeMap<Namespace, Item>, Vec<String>) {
+    let entry = |from: Namespace, kind, data| {
+        let (to, scope) = (from.clone(), None);
+        (
+            from.clone(),
+            Item {
+                from,
+                to,
+                kind,
+                data,
+                scope,
+            },
+        )
+    };
+    let stored = |collection| Some(entry(seen_name(&collection), role(&collection)?, Some(collection)));
+    let mut offered: BTreeMap<_, _> = collections.into_iter().filter_map(stored).collect();
+    let mut left_out = Vec::new();
+    for view in views {
+        let name = view.namespace.clone();
+        if !view.view_on.starts_with(BUCKETS) {
+            offered.extend([entry(name, Kind::View(view), None)]);
+        } else if !offered.contains_key(&name) && selection.includes(&name) && !name.coll.starts_with(ASIDE) {
+            left_out.push(format!("{name}: its buckets are missing in the backup"));
+        }
+    }
+    (offered, left_out)
 }
 
 /// The kind of a stored collection; `None` if it is not restored.
@@ -199,10 +277,7 @@ fn role(collection: &PointInTimeCollection) -> Option<Kind> {
 /// Whether a collection of `config` has settings of the user, as on a plain replica set. Everything else there is the
 /// server's own, and every release adds to it.
 fn is_setting(name: &str) -> bool {
-    matches!(
-        name,
-        "settings" | "clusterParameters" | "queryShapeRepresentativeQueries"
-    )
+    matches!(name, "settings" | "clusterParameters" | QUERY_SHAPES)
 }
 
 fn seen_name(collection: &PointInTimeCollection) -> Namespace {
@@ -297,6 +372,30 @@ fn check_clashes(items: &[Item]) -> Result<(), NamingFault> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+impl Item {
+    /// An item without documents that keeps its name.
+    pub(crate) fn example(name: &str, kind: Kind, options: bson::Document, indexes: Vec<bson::Document>) -> Item {
+        let name = Namespace::parse(name).unwrap();
+        let data = PointInTimeCollection {
+            namespace: name.clone(),
+            uuid: CollectionUuid([1; 16]),
+            options,
+            indexes,
+            documents: 0,
+            bytes: 0,
+            is_estimate: false,
+        };
+        Item {
+            from: name.clone(),
+            to: name,
+            data: (!matches!(kind, Kind::View(_))).then_some(data),
+            kind,
+            scope: None,
+        }
+    }
 }
 
 #[cfg(test)]

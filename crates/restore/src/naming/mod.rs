@@ -6,18 +6,25 @@
 
 mod choose;
 mod names;
+mod needs;
 mod pattern;
 mod view;
 
 use headwater_model::Namespace;
 use headwater_protocol::admin::Rename;
 
-pub use choose::{Chosen, Item, Kind, choose};
+pub use choose::{AccountScope, Chosen, Item, Kind, choose};
 pub use names::Namespaces;
 pub use pattern::{Pattern, Renaming};
+pub(crate) use {
+    choose::QUERY_SHAPES,
+    needs::{STATE_PREFIX, parts},
+};
 
 /// Prefix of the collection that stores a time-series collection.
 pub const BUCKETS: &str = "system.buckets.";
+/// Prefix of the name under which a restore builds the replacement of a collection.
+pub const ASIDE: &str = "headwater-restore.";
 
 /// Why the requested names cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,6 +84,16 @@ pub enum NamingFault {
         /// The new database of that collection.
         db: String,
     },
+    /// A pattern excludes a state collection of an encrypted collection that is restored.
+    #[error(
+        "{collection} needs {state}, or queries by its encrypted fields give wrong results; exclude both or neither"
+    )]
+    StateExcluded {
+        /// The encrypted collection, by its name in the backup.
+        collection: String,
+        /// Its state collection.
+        state: String,
+    },
 }
 
 /// What the user wants to restore.
@@ -86,6 +103,7 @@ pub struct Selection {
     exclude: Vec<Pattern>,
     renames: Vec<Renaming>,
     accounts: Accounts,
+    with_settings: bool,
 }
 
 /// Which users and roles are restored. They keep their names.
@@ -112,12 +130,18 @@ impl Selection {
                 true => Accounts::OfDatabases,
                 false => Accounts::None,
             },
+            with_settings: false,
         })
     }
 
     /// Changes which users and roles are restored.
     pub fn with_accounts(self, accounts: Accounts) -> Self {
         Selection { accounts, ..self }
+    }
+
+    /// Sets whether the settings of the server are restored although no pattern names them.
+    pub fn with_settings(self, with_settings: bool) -> Self {
+        Selection { with_settings, ..self }
     }
 
     /// Whether the whole backup is restored, accounts aside.
@@ -141,9 +165,26 @@ impl Selection {
             && !self.exclude.iter().any(|pattern| pattern.covers(db))
     }
 
-    fn includes(&self, namespace: &Namespace) -> bool {
-        let any = |patterns: &[Pattern]| patterns.iter().any(|p| p.matches(namespace));
-        (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
+    /// Whether a restore would write this name, if the backup had a collection for it.
+    pub(crate) fn leads_to(&self, name: &Namespace) -> bool {
+        let renamed = self.renames.iter().filter_map(|rename| rename.origin(name));
+        let mut origins = renamed.chain([name.clone()]);
+        origins.any(|from| self.includes(&from) && self.renamed(&from).is_ok_and(|to| to == *name))
+    }
+
+    /// Whether the patterns choose a name.
+    pub fn includes(&self, namespace: &Namespace) -> bool {
+        (self.include.is_empty() || self.include.iter().any(|p| p.matches(namespace))) && !self.excludes(namespace)
+    }
+
+    fn excludes(&self, namespace: &Namespace) -> bool {
+        self.exclude.iter().any(|pattern| pattern.matches(namespace))
+    }
+
+    /// Whether a collection of settings is restored. They affect every database of the target, so `*` does not choose them.
+    fn includes_settings(&self, namespace: &Namespace) -> bool {
+        let names_it = |pattern: &Pattern| pattern.text().starts_with("config.") && pattern.matches(namespace);
+        (self.with_settings || self.include.iter().any(names_it)) && !self.excludes(namespace)
     }
 
     fn renamed(&self, namespace: &Namespace) -> Result<Namespace, NamingFault> {

@@ -152,6 +152,12 @@ impl Renaming {
         };
         Some(Namespace::parse(&to).ok_or_else(fault))
     }
+
+    /// The name that this rename would change into `renamed`.
+    pub fn origin(&self, renamed: &Namespace) -> Option<Namespace> {
+        let renamed = renamed.to_string();
+        Namespace::parse(&Glob::new(self.from.text()).fill(&self.to.captures(&renamed)?))
+    }
 }
 
 #[cfg(test)]

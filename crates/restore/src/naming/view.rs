@@ -1,4 +1,4 @@
-//! Renames collections within the definition of a view: the one that it reads, and those that its pipeline joins.
+//! The collections that the definition of a view names: the one that it reads, and those that its pipeline joins.
 
 use bson::{Bson, Document};
 use headwater_model::Namespace;
@@ -12,74 +12,62 @@ pub(super) fn renamed(
     to: &Namespace,
     selection: &Selection,
 ) -> Result<PointInTimeView, NamingFault> {
-    let names = Names { view, to, selection };
-    let mut pipeline = view.pipeline.clone();
-    names.in_stages(&mut pipeline)?;
-    Ok(PointInTimeView {
+    let mut changed = PointInTimeView {
         namespace: to.clone(),
-        view_on: names.new_name(&view.view_on)?,
-        pipeline,
-        collation: view.collation.clone(),
-    })
-}
-
-struct Names<'a> {
-    view: &'a PointInTimeView,
-    to: &'a Namespace,
-    selection: &'a Selection,
-}
-
-impl Names<'_> {
-    fn new_name(&self, collection: &str) -> Result<String, NamingFault> {
-        let reads = Namespace::new(&self.view.namespace.db, collection);
-        let renamed = self.selection.renamed(&reads)?;
-        if renamed.db == self.to.db {
-            Ok(renamed.coll)
-        } else {
-            Err(NamingFault::ViewTorn {
-                view: self.view.namespace.to_string(),
+        ..view.clone()
+    };
+    for name in names(&mut changed) {
+        let reads = Namespace::new(&view.namespace.db, &*name);
+        let renamed = selection.renamed(&reads)?;
+        if renamed.db != to.db {
+            return Err(NamingFault::ViewTorn {
+                view: view.namespace.to_string(),
                 reads: reads.to_string(),
                 db: renamed.db,
-            })
+            });
         }
+        *name = renamed.coll;
     }
+    Ok(changed)
+}
 
-    fn in_text(&self, value: &mut Bson) -> Result<(), NamingFault> {
-        if let Bson::String(name) = value {
-            *name = self.new_name(name)?;
-        }
-        Ok(())
-    }
+/// The names of the collections and views that a view reads, in the order of its definition.
+pub(super) fn reads(view: &PointInTimeView) -> Vec<String> {
+    names(&mut view.clone()).into_iter().map(std::mem::take).collect()
+}
 
-    fn in_stages(&self, stages: &mut [Bson]) -> Result<(), NamingFault> {
-        for stage in stages {
-            let Bson::Document(stage) = stage else { continue };
-            for (operator, body) in stage.iter_mut() {
-                match (operator.as_str(), body) {
-                    ("$lookup" | "$graphLookup", Bson::Document(body)) => self.in_join(body, "from")?,
-                    ("$unionWith", Bson::Document(body)) => self.in_join(body, "coll")?,
-                    ("$unionWith", body @ Bson::String(_)) => self.in_text(body)?,
-                    ("$facet", Bson::Document(facets)) => {
-                        for (_, stages) in facets.iter_mut() {
-                            if let Bson::Array(stages) = stages {
-                                self.in_stages(stages)?;
-                            }
-                        }
-                    }
-                    _ => {}
+fn names(view: &mut PointInTimeView) -> Vec<&mut String> {
+    let mut found = vec![&mut view.view_on];
+    in_stages(&mut view.pipeline, &mut found);
+    found
+}
+
+fn in_stages<'a>(stages: &'a mut [Bson], found: &mut Vec<&'a mut String>) {
+    for (operator, body) in stages
+        .iter_mut()
+        .filter_map(Bson::as_document_mut)
+        .flat_map(Document::iter_mut)
+    {
+        match (operator.as_str(), body) {
+            ("$lookup" | "$graphLookup", Bson::Document(body)) => in_join(body, "from", found),
+            ("$unionWith", Bson::Document(body)) => in_join(body, "coll", found),
+            ("$unionWith", Bson::String(name)) => found.push(name),
+            ("$facet", Bson::Document(facets)) => {
+                for stages in facets.iter_mut().filter_map(|(_, stages)| stages.as_array_mut()) {
+                    in_stages(stages, found);
                 }
             }
+            _ => {}
         }
-        Ok(())
     }
+}
 
-    fn in_join(&self, body: &mut Document, name: &str) -> Result<(), NamingFault> {
-        if let Some(value) = body.get_mut(name) {
-            self.in_text(value)?;
-        }
-        match body.get_mut("pipeline") {
-            Some(Bson::Array(stages)) => self.in_stages(stages),
-            _ => Ok(()),
+fn in_join<'a>(body: &'a mut Document, collection: &str, found: &mut Vec<&'a mut String>) {
+    for (field, value) in body.iter_mut() {
+        match value {
+            Bson::String(name) if field == collection => found.push(name),
+            Bson::Array(stages) if field == "pipeline" => in_stages(stages, found),
+            _ => {}
         }
     }
 }

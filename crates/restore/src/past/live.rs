@@ -145,7 +145,8 @@ impl LiveDatabase {
                     format!("{target} cannot be reached: {detail}; the daemon must reach the address in --to-uri");
                 Refusal::new(RefusalKind::Unavailable, message)
             }
-            LoadFault::Unauthorized { what, detail } => {
+            // The advice of a load names roles that a reader does not need.
+            LoadFault::Unauthorized { what, detail, .. } => {
                 let role = self.role;
                 let message =
                     format!("the server does not allow {what}: {detail}; name a user with the role {role} in --to-uri");

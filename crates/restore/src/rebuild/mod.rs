@@ -4,7 +4,7 @@
 //! 1. Every target is checked before anything is written: whether it is fresh, has the right role, and is new enough.
 //! 2. Each shard gets the documents that it owns, in collections with their original UUIDs. A document that was being migrated is
 //!    restored only on the shard that the routing tables name.
-//! 3. The config servers get the routing tables, with the new hosts of the shards.
+//! 3. The config servers get the routing tables, with the new hosts of the shards. All members get the cluster parameters.
 //! 4. Each shard gets its identity and joins at once. Before that no router finds any data.
 //!
 //! Config servers that were a shard too become one again: they get its documents in step 2. From 8.0 on, all config servers
@@ -30,6 +30,7 @@ use headwater_model::ids::CONFIG_SHARD;
 
 use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
+use crate::load::server_settings::copy_parameters;
 use crate::load::target::majority;
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
 use crate::naming::Chosen;
@@ -113,6 +114,10 @@ pub async fn rebuild(
     loaded
         .remarks
         .extend(tables::write(&old.catalog, &new.config, &members).await?);
+    let all: Vec<&Target> = new.shards.values().chain([&new.config]).collect();
+    loaded
+        .left_out
+        .extend(copy_parameters(&*old.catalog.config, &all).await?);
     join(new, &members).await?;
     if members.shards.contains_key(CONFIG_SHARD) {
         settle::refresh_config_shard(&new.config).await?;

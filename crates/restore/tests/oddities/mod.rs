@@ -208,7 +208,9 @@ async fn users_and_roles_go_into_a_server_with_access_control() {
 
 #[tokio::test]
 async fn what_would_stop_a_load_is_known_before_it_writes() {
-    let source = InMemoryCollections::default().with(collection("shop.orders"), numbered(10));
+    let mut orders = collection("shop.orders");
+    orders.options = doc! { "validator": { "n": { "$gt": 5 } } };
+    let source = InMemoryCollections::default().with(orders, numbered(10));
     let chosen = chosen(&source, &[], false).await;
     let inspect = async |uri: &str, settings| {
         let target = Target::connect_to_inspect(uri).await.unwrap();
@@ -223,7 +225,7 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
     let foreseen = inspect(&login(&mongod, "restorer"), settings()).await.unwrap();
     assert_eq!(
         (foreseen.dropped.len(), foreseen.unchecked.len()),
-        (0, 2),
+        (0, 1),
         "{foreseen:?}"
     );
     for (uri, expected) in [
@@ -260,4 +262,152 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
         other_case.to_string().contains("--ns-rename 'shop.*=Shop.*'"),
         "{other_case}"
     );
+}
+
+#[tokio::test]
+async fn the_plan_says_when_the_disk_cannot_hold_a_collection_twice() {
+    let mongod = Mongod::start().await;
+    mongod.run("shop", doc! { "create": "orders" }).await;
+    let source = InMemoryCollections::default().with(collection("shop.orders"), numbered(10));
+    let mut chosen = chosen(&source, &[], false).await;
+    let target = Target::connect_to_inspect(&mongod.uri).await.unwrap();
+    let dropping = headwater_restore::load::Settings {
+        drop: true,
+        ..settings()
+    };
+    for (bytes, warnings) in [(1000, 0), (1 << 60, 1)] {
+        chosen.items[0].data.as_mut().unwrap().bytes = bytes;
+        let remarks = predict_faults(&source, &chosen, &target, &dropping)
+            .await
+            .unwrap()
+            .remarks;
+        let about_it = remarks.iter().filter(|remark| remark.contains("shop.orders takes"));
+        assert_eq!(about_it.count(), warnings, "{remarks:?}");
+    }
+}
+
+/// A collection, a view and two kinds of time series, each in the place of each.
+#[tokio::test]
+async fn an_object_replaces_one_of_any_other_kind() {
+    let mongod = Mongod::start().await;
+    let series =
+        |granularity: &str| doc! { "timeseries": { "timeField": "t", "metaField": "m", "granularity": granularity } };
+    let kinds = [
+        doc! {},
+        doc! { "viewOn": "other", "pipeline": [] },
+        series("seconds"),
+        series("hours"),
+    ];
+    let at = bson::DateTime::from_millis(0);
+    for (db, of_new) in [("src", true), ("dst", false)] {
+        for (new, old) in (0..4).flat_map(|new| (0..4).map(move |old| (new, old))) {
+            let (name, kind) = (format!("c{new}{old}"), if of_new { new } else { old });
+            let create = doc! { "create": &name }.into_iter().chain(kinds[kind].clone());
+            mongod.run(db, create.collect()).await;
+            if kind != 1 {
+                mongod
+                    .run(
+                        db,
+                        doc! { "insert": name, "documents": [{ "t": at, "m": 1, "of": db }] },
+                    )
+                    .await;
+            }
+        }
+    }
+    let source = crate::mongod::held(mongod.database("src").await);
+    let chosen = chosen(&source, &[("src.*", "dst.*")], false).await;
+    let dropping = headwater_restore::load::Settings {
+        drop: true,
+        ..settings()
+    };
+    let done = crate::loaded(&mongod, &source, &chosen, &dropping).await.unwrap();
+    assert_eq!((done.left_out, done.remarks), (vec![], vec![]));
+    let shown = async |db| {
+        let all = mongod.database(db).await.into_iter();
+        let stored = all.map(|(one, documents)| match one.namespace.coll.as_str() {
+            "system.views" => (one.namespace.coll, doc! { "views": documents.len() as i32 }, Vec::new()),
+            _ => (one.namespace.coll, one.options, documents),
+        });
+        stored.collect::<Vec<_>>()
+    };
+    assert_eq!(shown("src").await, shown("dst").await);
+    // The server must not add this to a bucket of the old series that it still has in memory.
+    mongod
+        .run(
+            "dst",
+            doc! { "insert": "c22", "documents": [{ "t": at, "m": 1, "of": "src" }] },
+        )
+        .await;
+    let counted = mongod
+        .run("dst", doc! { "count": "c22", "query": { "of": "src" } })
+        .await;
+    assert_eq!(counted.get_i32("n").unwrap(), 2);
+}
+
+#[tokio::test]
+async fn nothing_is_dropped_for_a_user_who_may_not_insert() {
+    let (mongod, _folder) = guarded().await;
+    let admin = Client::with_uri_str(login(&mongod, "root")).await.unwrap();
+    let keeper = doc! { "createUser": "keeper", "pwd": "x", "roles": [{ "role": "dbAdmin", "db": "shop" }] };
+    admin.database("admin").run_command(keeper).await.unwrap();
+    let orders = admin.database("shop").collection("orders");
+    orders.insert_one(doc! { "_id": "old" }).await.unwrap();
+    let source = InMemoryCollections::default().with(collection("shop.orders"), numbered(10));
+    let (chosen, target) = (
+        chosen(&source, &[], false).await,
+        Target::new(&login(&mongod, "keeper"), 2).await.unwrap(),
+    );
+    let dropping = headwater_restore::load::Settings {
+        drop: true,
+        ..settings()
+    };
+    let kept = crate::Kept::default();
+    let fault = headwater_restore::load::load(&source, &chosen, &target, &dropping, Default::default(), &kept)
+        .await
+        .unwrap_err();
+    assert!(matches!(fault.cause(), LoadFault::Unauthorized { .. }), "{fault}");
+    assert_eq!(orders.count_documents(doc! {}).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn what_belongs_to_a_failed_collection_stays_as_it_was() {
+    let mongod = Mongod::start().await;
+    for (db, names) in [
+        ("src", &["fs.files", "fs.chunks", "people"][..]),
+        ("dst", &["fs.files", "fs.chunks", "uploads"]),
+    ] {
+        for name in names {
+            mongod
+                .run(db, doc! { "insert": name, "documents": [{ "_id": db }] })
+                .await;
+        }
+    }
+    mongod
+        .run(
+            "src",
+            doc! { "create": "uploads", "viewOn": "fs.chunks", "pipeline": [] },
+        )
+        .await;
+    let source = crate::mongod::held(mongod.database("src").await);
+    let chosen = chosen(&source, &[("src.*", "dst.*")], false).await;
+    let data = doc! { "failCommands": ["insert"], "namespace": "dst.headwater-restore.fs.chunks", "errorCode": 8 };
+    mongod
+        .run(
+            "admin",
+            doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": data },
+        )
+        .await;
+    let dropping = headwater_restore::load::Settings {
+        drop: true,
+        ..settings()
+    };
+    let fault = crate::loaded(&mongod, &source, &chosen, &dropping).await.unwrap_err();
+    let states = "as before the restore: dst.fs.chunks, dst.fs.files, dst.uploads; restored: dst.people";
+    assert!(fault.to_string().ends_with(states), "{fault}");
+    for name in ["fs.files", "uploads"] {
+        let counted = mongod
+            .run("dst", doc! { "count": name, "query": { "_id": "dst" } })
+            .await;
+        assert_eq!(counted.get_i32("n").unwrap(), 1, "{name}");
+    }
 }

@@ -64,7 +64,7 @@ async fn a_refused_bucket_is_named() {
     let chosen = chosen(&source, &[], false).await;
     let fault = loaded(&mongod, &source, &chosen, &settings()).await.unwrap_err();
     assert!(
-        matches!(&fault, LoadFault::Refused { detail, .. } if detail.contains(&id.to_hex())),
+        matches!(fault.cause(), LoadFault::Refused { detail, .. } if detail.contains(&id.to_hex())),
         "{fault}"
     );
 }

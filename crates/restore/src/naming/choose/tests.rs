@@ -100,9 +100,6 @@ fn without_patterns_everything_of_the_user_is_restored_and_nothing_of_the_server
         pairs(&all),
         [
             "admin.notes",
-            "config.clusterParameters",
-            "config.queryShapeRepresentativeQueries",
-            "config.settings",
             "crm.people",
             "shop.open",
             "shop.orders",
@@ -111,10 +108,7 @@ fn without_patterns_everything_of_the_user_is_restored_and_nothing_of_the_server
             "shop.ts",
         ]
     );
-    assert_eq!(
-        all.remarks,
-        ["shop.lost is left out: its buckets are missing in the backup"]
-    );
+    assert_eq!(all.left_out, ["shop.lost: its buckets are missing in the backup"]);
 }
 
 #[test]

@@ -1,0 +1,168 @@
+//! Compares the definitions that a target lists with the stored ones, in both directions. Pure.
+
+use bson::{Bson, Document};
+
+use super::create::number;
+
+/// Fields that say nothing about the data: marks of one server, and options that servers have long ignored.
+const IGNORED: [&str; 12] = [
+    "ns",
+    "background",
+    "dropDups",
+    "originalSpec",
+    "uuid",
+    "temp",
+    "autoIndexId",
+    "flags",
+    "safe",
+    "w",
+    "j",
+    "wtimeout",
+];
+/// Fields that every server fills in by itself if they are missing.
+const FILLED_IN: [&str; 4] = ["v", "2dsphereIndexVersion", "textIndexVersion", "recordIdsReplicated"];
+/// Documents of options, to which a newer server adds defaults. In all others every field and their order count.
+const OF_OPTIONS: [&str; 6] = [
+    "timeseries",
+    "clusteredIndex",
+    "encryptedFields",
+    "collation",
+    "storageEngine",
+    "weights",
+];
+
+/// How a definition at the target differs from the stored one.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Differences {
+    /// The fields that it lacks, or has with another value.
+    pub changed: Vec<String>,
+    /// The fields that only it has, and that mean something.
+    pub added: Vec<String>,
+}
+
+/// Compares the options of a collection or view, or an index.
+pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
+    let mut differences = Differences::default();
+    let names = stored
+        .keys()
+        .chain(found.keys().filter(|name| !stored.contains_key(name)));
+    for name in names.filter(|name| !IGNORED.contains(&name.as_str())) {
+        let [wanted, there] = [stored, found].map(|side| side.get(name).filter(|value| !is_default(name, value)));
+        match (wanted, there) {
+            (Some(wanted), Some(there)) if is_kept(name, wanted, there) => {}
+            (Some(_), _) => differences.changed.push(name.clone()),
+            (None, Some(_)) if !FILLED_IN.contains(&name.as_str()) => differences.added.push(name.clone()),
+            (None, _) => {}
+        }
+    }
+    differences
+}
+
+/// Whether an option means the same as its absence.
+fn is_default(name: &str, value: &Bson) -> bool {
+    match (name, value) {
+        (_, Bson::Boolean(false) | Bson::Null) => true,
+        ("unique" | "sparse" | "hidden" | "capped" | "max", value) => number(value) == Some(0),
+        ("validator" | "storageEngine" | "indexOptionDefaults", Bson::Document(empty)) => empty.is_empty(),
+        ("collation", Bson::Document(collation)) => collation.get_str("locale").is_ok_and(|locale| locale == "simple"),
+        ("changeStreamPreAndPostImages", Bson::Document(images)) => {
+            images.get_bool("enabled").is_ok_and(|is_on| !is_on)
+        }
+        ("validationLevel", Bson::String(level)) => level == "strict",
+        ("validationAction", Bson::String(action)) => action == "error",
+        _ => false,
+    }
+}
+
+fn is_kept(name: &str, wanted: &Bson, found: &Bson) -> bool {
+    let seconds = |value| number(value).map(|seconds| seconds.min(i32::MAX.into()));
+    match name {
+        // Neither is the default, so both are true, whatever their type.
+        "unique" | "sparse" | "hidden" | "capped" => true,
+        // Servers before 6.2 round the size of a capped collection up.
+        "size" => number(found) >= number(wanted),
+        "expireAfterSeconds" => seconds(found) == seconds(wanted),
+        _ => is_same(wanted, found, OF_OPTIONS.contains(&name)),
+    }
+}
+
+/// Compares values; numbers by their value. `of_options` permits further fields, and another version of a collation.
+fn is_same(wanted: &Bson, found: &Bson, of_options: bool) -> bool {
+    match (wanted, found) {
+        (Bson::Document(wanted), Bson::Document(found)) if of_options => wanted
+            .iter()
+            .all(|(name, value)| name == "version" || found.get(name).is_some_and(|there| is_same(value, there, true))),
+        (Bson::Document(wanted), Bson::Document(found)) => {
+            let mut pairs = wanted.iter().zip(found);
+            wanted.len() == found.len() && pairs.all(|((a, value), (b, there))| a == b && is_same(value, there, false))
+        }
+        (Bson::Array(wanted), Bson::Array(found)) => {
+            let mut pairs = wanted.iter().zip(found);
+            wanted.len() == found.len() && pairs.all(|(value, there)| is_same(value, there, of_options))
+        }
+        (Bson::Double(wanted), Bson::Double(found)) => wanted.total_cmp(found).is_eq(),
+        _ => wanted == found || number(wanted).is_some() && number(wanted) == number(found),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+
+    #[test]
+    fn only_differences_of_meaning_are_found() {
+        for (stored, found, changed, added) in [
+            (
+                doc! { "key": { "a": 1.0 }, "unique": 1, "sparse": false, "ns": "d.c" },
+                doc! { "v": 2, "unique": true, "key": { "a": 1 } },
+                "",
+                "",
+            ),
+            (
+                doc! { "collation": { "locale": "de", "version": "1" } },
+                doc! { "collation": { "locale": "de", "version": "2" } },
+                "",
+                "",
+            ),
+            (
+                doc! { "validator": { "a": f64::NAN }, "size": 100 },
+                doc! { "validator": { "a": f64::NAN }, "size": 256 },
+                "",
+                "",
+            ),
+            (
+                doc! { "key": { "a": 1, "b": 1 } },
+                doc! { "key": { "b": 1, "a": 1 } },
+                "key",
+                "",
+            ),
+            (
+                doc! { "validator": { "a": 1 } },
+                doc! { "validator": { "a": 1, "b": 2 } },
+                "validator",
+                "",
+            ),
+            (
+                doc! { "hidden": true, "expireAfterSeconds": 5 },
+                doc! { "expireAfterSeconds": 6 },
+                "hidden expireAfterSeconds",
+                "",
+            ),
+            (
+                doc! { "collation": { "locale": "simple" } },
+                doc! { "collation": { "locale": "de" } },
+                "",
+                "collation",
+            ),
+        ] {
+            let found = differences(&stored, &found);
+            assert_eq!(
+                (found.changed.join(" "), found.added.join(" ")),
+                (changed.to_owned(), added.to_owned()),
+                "{stored}"
+            );
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Puts complete collections and views in the place of those that the target has.
+//!
+//! A rename replaces a collection at once, and `collMod` a view. Only if the kind of the object changes, or the fields or the
+//! granularity of a time series, the old one is dropped a moment before its replacement gets the name.
+
+use bson::{Document, doc};
+use headwater_model::Namespace;
+
+use super::create::{self, CreatePlan};
+use super::create_items::already_exists;
+use super::schedule::aside;
+use super::target::{ExistingItem, majority};
+use super::{Load, LoadFault, Stage, rights};
+use crate::naming::{Item, Kind};
+
+impl Load<'_> {
+    /// Gives a complete collection its own name, if it has a temporary one.
+    pub(super) async fn replace(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+        let Some(Stage::Counted { documents, bytes, uuid }) = self.ledger.stage(&item.to) else {
+            return Ok(());
+        };
+        if making.name != item.to {
+            let is_ours = |there: &[ExistingItem]| there.iter().any(|there| there.uuid == uuid);
+            let (new, old) = (self.there(item, &making.name).await?, self.there(item, &item.to).await?);
+            if !is_ours(&old) {
+                if !is_ours(&new) {
+                    return Err(already_exists(&making.name));
+                }
+                // This process may have been paused while another one took over the restore and finished it.
+                self.ledger.confirm_ownership().await?;
+                self.make_room(item, &old, &new).await?;
+                let renamed = self.rename(item, making).await;
+                // If the answer was lost, the repeated command has found nothing to rename.
+                if renamed.is_err() && !is_ours(&self.there(item, &item.to).await?) {
+                    return renamed;
+                }
+            }
+            self.outcomes.record_replacement(&item.to);
+            if item.kind == Kind::TimeSeries {
+                self.drop(item, &making.name).await?;
+            }
+        }
+        self.ledger.advance(&item.to, Stage::Done { documents, bytes }).await
+    }
+
+    /// A rename replaces only a collection, and the buckets of a series need a view that fits them.
+    async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadFault> {
+        let fits = match item.kind {
+            Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
+            _ => old.iter().all(|there| there.kind == "collection"),
+        };
+        if fits {
+            return Ok(());
+        }
+        self.drop(item, &item.to).await?;
+        match item.kind {
+            Kind::TimeSeries => {
+                self.create(&item.to, &create::making(item, &item.to, self.features))
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn rename(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+        let (from, to) = (item.data_of(&making.name).to_string(), item.to_data().to_string());
+        let command = doc! { "renameCollection": from, "to": to, "dropTarget": true, "writeConcern": majority() };
+        let renamed = self.target.try_run("admin", &command).await;
+        renamed
+            .map(drop)
+            .map_err(|e| self.target.fault(&format!("the rename to {}", item.to), &e))
+    }
+
+    /// Like [`Load::replace`], for a collection that is replaced together with the others of `group`, or not at all.
+    pub(super) async fn replace_with(
+        &self,
+        item: &Item,
+        making: &CreatePlan,
+        group: &[&Namespace],
+    ) -> Result<(), LoadFault> {
+        if making.name != item.to {
+            if group.iter().any(|other| self.outcomes.has_failed(other)) {
+                return Ok(());
+            }
+            if let Some(other) = group.iter().find(|other| self.ledger.is_left_out(&other.to_string())) {
+                self.drop(item, &making.name).await?;
+                return self.leave_out(item, format!("it belongs to {other}")).await;
+            }
+        }
+        self.replace(item, making).await
+    }
+
+    /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
+    /// documents, and the target takes its definition.
+    pub(super) async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+        self.survey.rights.require(rights::needed(item, making, true))?;
+        if let Some(uuid) = item.uuid() {
+            let mut rows = self.source.rows(uuid, None).await?;
+            while !rows.next_batch().await?.is_empty() {}
+        }
+        let trial = create::making(item, &aside(&item.to), self.features);
+        match self.create(&item.to, &trial).await {
+            Err(LoadFault::Definition { detail, .. }) => self.leave_out(item, detail).await,
+            // The user may have rights on the item's own name only.
+            Err(LoadFault::Unauthorized { .. }) => Ok(()),
+            Ok(()) | Err(LoadFault::Taken { .. }) => self.drop(item, &trial.name).await,
+            Err(other) => Err(other),
+        }
+    }
+
+    /// Creates a view. The collections that it reads need not exist.
+    pub(super) async fn view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+        let old = match self.settings.drop {
+            true => self.there(item, &item.to).await?.pop(),
+            false => None,
+        };
+        // The collection that has failed may be the one to which these documents have moved.
+        if old.as_ref().is_some_and(|old| old.kind != "view") && self.outcomes.first().is_some() {
+            return Ok(());
+        }
+        let is_changed = match &old {
+            Some(old) => self.change_view(item, old).await?,
+            None => false,
+        };
+        if !is_changed {
+            if old.is_some() {
+                self.rehearse(item, making).await?;
+            }
+            if self.ledger.is_left_out(&item.to.to_string()) {
+                return Ok(());
+            }
+            self.drop_existing(item, making).await?;
+            match self.create(&item.to, making).await {
+                Err(LoadFault::Definition { detail, .. }) => return self.leave_out(item, detail).await,
+                created => created?,
+            }
+        }
+        self.ledger
+            .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
+            .await
+    }
+
+    /// Changes a view in place; `false` if `old` is none, has another collation, or the user may not.
+    async fn change_view(&self, item: &Item, old: &ExistingItem) -> Result<bool, LoadFault> {
+        let Kind::View(view) = &item.kind else { return Ok(false) };
+        let collation = old
+            .options
+            .as_ref()
+            .and_then(|options| options.get_document("collation").ok());
+        if old.kind != "view" || collation != view.collation.as_ref() {
+            return Ok(false);
+        }
+        self.ledger.confirm_ownership().await?;
+        let command = doc! {
+            "collMod": &item.to.coll, "viewOn": &view.view_on, "pipeline": view.pipeline.clone(), "writeConcern": majority(),
+        };
+        match self.target.try_run(&item.to.db, &command).await {
+            Ok(_) => Ok(true),
+            Err(e) => match self.definition_fault(&format!("collMod of {}", item.to), &e) {
+                LoadFault::Unauthorized { .. } | LoadFault::Definition { .. } => Ok(false),
+                other => Err(other),
+            },
+        }
+    }
+}
+
+/// The options from which the server derives the view of a series.
+fn series_view(there: &[ExistingItem]) -> Option<[Option<&Document>; 2]> {
+    let options = there
+        .iter()
+        .find(|there| there.kind == "timeseries")?
+        .options
+        .as_ref()?;
+    Some(["timeseries", "collation"].map(|name| options.get_document(name).ok()))
+}

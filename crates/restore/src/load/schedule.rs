@@ -1,0 +1,254 @@
+//! Decides under which names and in which order the collections of a load are written. Pure.
+//!
+//! With `drop`, a collection is built under a temporary name and then renamed over the old one. All collections form one
+//! *round*, so that they are replaced within moments of each other. There are more rounds if the disk may not hold all of them
+//! twice, and one for each collection that must be dropped first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_model::{Namespace, readable};
+
+use super::create::{CreatePlan, making};
+use super::fault::cite;
+use super::prepare::Survey;
+use super::{Cursor, Settings, Stage, is_own};
+use crate::naming::{ASIDE, Chosen, Item, Kind, STATE_PREFIX, parts};
+
+/// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
+const READABLE_BYTES: usize = 200;
+
+/// Collections that are loaded together, by their places in [`Schedule::items`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Round {
+    /// Nothing is dropped before its replacement is complete.
+    Safe(Vec<usize>),
+    /// The collection is dropped, and then loaded.
+    DropFirst(usize),
+}
+
+/// The plan of a load.
+pub(super) struct Schedule<'a> {
+    pub items: Vec<(&'a Item, CreatePlan)>,
+    pub rounds: Vec<Round>,
+    /// For each collection that has parts or is one, the first name among them. They are replaced together or not at all.
+    pub groups: BTreeMap<Namespace, Namespace>,
+    /// What the user should know before the load begins.
+    pub warnings: Vec<String>,
+}
+
+/// The temporary name of a collection. It is the same in every restore, so that the next one removes what a cancelled one left.
+pub(super) fn aside(to: &Namespace) -> Namespace {
+    let coll = match to.to_string().len() <= READABLE_BYTES {
+        true => to.coll.clone(),
+        false => format!(
+            "{:016x}",
+            crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, to.coll.as_bytes())
+        ),
+    };
+    Namespace::new(&to.db, format!("{ASIDE}{coll}"))
+}
+
+/// Plans a load that continues at `cursor`.
+pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Settings, cursor: &Cursor) -> Schedule<'a> {
+    let (mut items, mut safe, mut risky) = (Vec::new(), Vec::new(), Vec::new());
+    let mut dropped_first: BTreeMap<String, Vec<Namespace>> = BTreeMap::new();
+    // The servers of a new cluster have nothing to keep, and its collections must have their UUIDs from the start.
+    let replaces = settings.drop && !settings.keep_uuids;
+    for (at, item) in chosen.items.iter().enumerate() {
+        let obstacle = (replaces && is_own(item)).then(|| obstacle(item, survey, settings));
+        let is_aside = cursor.is_aside(&item.to).unwrap_or(obstacle == Some(None));
+        let name = if is_aside { aside(&item.to) } else { item.to.clone() };
+        items.push((item, making(item, &name, survey.features)));
+        let is_untouched = cursor.stage(&item.to).is_none_or(|stage| *stage == Stage::Claimed);
+        match obstacle {
+            Some(why) if !is_aside && is_untouched && survey.has(item) => {
+                dropped_first
+                    .entry(why.unwrap_or_default())
+                    .or_default()
+                    .push(item.to.clone());
+                risky.push(Round::DropFirst(at));
+            }
+            _ if is_own(item) => safe.push(at),
+            _ => {}
+        }
+    }
+    let groups = groups(chosen);
+    let mut together: BTreeMap<&Namespace, (u64, Vec<usize>)> = BTreeMap::new();
+    for at in safe {
+        let item = &chosen.items[at];
+        let (twice, members) = together.entry(groups.get(&item.to).unwrap_or(&item.to)).or_default();
+        *twice += item
+            .data
+            .as_ref()
+            .filter(|_| replaces && survey.has(item))
+            .map_or(0, |data| data.bytes);
+        members.push(at);
+    }
+    let largest = together.iter().map(|(name, (twice, _))| (*twice, *name)).max();
+    let mut warnings = Vec::from_iter(space(chosen.bytes(), largest, survey.free_bytes));
+    warnings.extend(
+        dropped_first
+            .iter()
+            .map(|(why, names)| format!("dropped before its replacement is complete: {}; {why}", cite(names))),
+    );
+    let new = chosen
+        .items
+        .iter()
+        .filter(|item| !survey.has(item))
+        .filter_map(|item| item.data.as_ref());
+    let new_bytes: u64 = new.map(|data| data.bytes).sum();
+    let spare = survey
+        .free_bytes
+        .map_or(u64::MAX, |free| free.saturating_sub(new_bytes));
+    let mut rounds = within(together.into_values(), spare);
+    rounds.extend(risky);
+    Schedule {
+        items,
+        rounds,
+        groups,
+        warnings,
+    }
+}
+
+/// Why a collection cannot be built under a temporary name.
+fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String> {
+    let (features, to) = (survey.features, &item.to);
+    let is_series = item.kind == Kind::TimeSeries;
+    // The old collection counts too, and shows by its state collection that it is encrypted.
+    let state = Namespace::new(&to.db, format!("{STATE_PREFIX}{}.esc", to.coll));
+    let is_guarded =
+        is_series || item.is_encrypted() || to.coll.starts_with(STATE_PREFIX) || survey.names.contains(&state);
+    let is_fixed = is_guarded && !features.renames_guarded() || is_series && features.stores_series_under_own_name();
+    let cure = if !settings.sets_aside {
+        "finish the upgrade of the daemons".to_owned()
+    } else if is_fixed || to.coll.starts_with("system.") {
+        return Some("the target cannot rename such a collection".to_owned());
+    } else if is_guarded && !survey.rights.may_rename_guarded() {
+        "give the user the role restore on admin".to_owned()
+    } else {
+        let lacking = Vec::from_iter(
+            survey
+                .rights
+                .lacks_to_replace(item, &making(item, &aside(to), features)),
+        );
+        (!lacking.is_empty()).then(|| format!("give the user {} on {}", lacking.join(", "), to.db))?
+    };
+    Some(format!("to prevent that, {cure}"))
+}
+
+fn groups(chosen: &Chosen) -> BTreeMap<Namespace, Namespace> {
+    let names: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
+    let mut groups = BTreeMap::new();
+    for item in chosen.items.iter().filter(|item| is_own(item)) {
+        let parts: Vec<_> = parts(item).into_iter().filter(|part| names.contains(part)).collect();
+        if let Some(first) = parts.iter().min().map(|first| first.min(&item.to).clone()) {
+            groups.extend(
+                parts
+                    .into_iter()
+                    .chain([item.to.clone()])
+                    .map(|name| (name, first.clone())),
+            );
+        }
+    }
+    groups
+}
+
+/// Packs groups into rounds. Each group comes with the bytes that exist twice until its round ends.
+fn within(groups: impl Iterator<Item = (u64, Vec<usize>)>, free_bytes: u64) -> Vec<Round> {
+    let mut rounds: Vec<(u64, Vec<usize>)> = Vec::new();
+    for (bytes, members) in groups {
+        match rounds
+            .last_mut()
+            .filter(|(used, _)| bytes == 0 || used.saturating_add(bytes) <= free_bytes)
+        {
+            Some((used, round)) => {
+                *used += bytes;
+                round.extend(members);
+            }
+            None => rounds.push((bytes, members)),
+        }
+    }
+    rounds.into_iter().map(|(_, round)| Round::Safe(round)).collect()
+}
+
+/// A warning if the disk may be too small. Nobody knows how well the data compress, so this stops no load.
+fn space(bytes: u64, largest: Option<(u64, &Namespace)>, free_bytes: Option<u64>) -> Option<String> {
+    let free = free_bytes.filter(|free| bytes > *free)?;
+    let has = format!("the target's disk has {} free", readable::bytes(free));
+    Some(match largest.filter(|(twice, _)| *twice > 0) {
+        Some((twice, name)) if twice > free => format!(
+            "{has}, and {name} takes {} before compression beside the old one: add space, or drop it first",
+            readable::bytes(twice)
+        ),
+        Some(_) => format!("{has}, so the collections are replaced a few at a time: add space to replace all at once"),
+        None => format!(
+            "{has}, and the data take {} before compression: add space",
+            readable::bytes(bytes)
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+    use crate::load::features::Features;
+
+    /// The rounds and warnings for collections of 100 bytes each, which all exist at the target.
+    fn planned(names: &[&str], free_bytes: u64) -> (Vec<Round>, String) {
+        let item = |name: &&str| {
+            let mut item = Item::example(&format!("shop.{name}"), Kind::Collection, doc! {}, Vec::new());
+            item.data.as_mut().unwrap().bytes = 100;
+            item
+        };
+        let chosen = Chosen {
+            items: names.iter().map(item).collect(),
+            ..Chosen::default()
+        };
+        let survey = Survey {
+            features: Features::of_release((8, 0)),
+            names: chosen.items.iter().map(|item| item.to.clone()).collect(),
+            rights: Default::default(),
+            free_bytes: Some(free_bytes),
+            about: Default::default(),
+        };
+        let settings = Settings {
+            drop: true,
+            ..Settings::new("8.0.0")
+        };
+        let schedule = schedule(&chosen, &survey, &settings, &Cursor::default());
+        (schedule.rounds, schedule.warnings.join("\n"))
+    }
+
+    #[test]
+    fn a_small_disk_gives_more_rounds_and_never_an_early_drop() {
+        let names = ["a", "fs.chunks", "fs.files", "z"];
+        assert_eq!(
+            planned(&names, 400),
+            (vec![Round::Safe(vec![0, 1, 2, 3])], String::new())
+        );
+        let (rounds, warning) = planned(&names, 250);
+        assert_eq!(rounds, [vec![0], vec![1, 2], vec![3]].map(Round::Safe));
+        assert!(warning.contains("a few at a time"), "{warning}");
+        let (same, warning) = planned(&names, 150);
+        assert!(
+            same == rounds && warning.contains("shop.fs.chunks takes 200 B"),
+            "{warning}"
+        );
+    }
+
+    #[test]
+    fn what_cannot_be_renamed_comes_last_and_alone() {
+        let (rounds, warning) = planned(&["system.js", "z"], 400);
+        assert_eq!(rounds, [Round::Safe(vec![1]), Round::DropFirst(0)]);
+        assert!(warning.contains("is complete: shop.system.js"), "{warning}");
+    }
+
+    #[test]
+    fn a_temporary_name_fits_whatever_the_length_of_its_own() {
+        let name = |length| aside(&Namespace::new("d".repeat(63), "c".repeat(length)));
+        assert!((1..=191).all(|length| name(length).to_string().len() + crate::naming::BUCKETS.len() <= 255));
+        assert_ne!(name(190), name(191));
+    }
+}

@@ -1,0 +1,201 @@
+//! Restores settings of the server by its own commands. These validate a setting, and change only that one.
+
+use bson::{Bson, Document, doc};
+use headwater_model::Namespace;
+
+use super::create::number;
+use super::documents::first_write_error;
+use super::rights::Resource;
+use super::target::majority;
+use super::{Load, LoadFault, Stage, Target};
+use crate::definitions;
+use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
+use crate::source::{Source, SourceFault, all_documents};
+
+const PARAMETERS: &str = "clusterParameters";
+/// Cluster parameters that record the state of a sharded cluster, and that no user sets.
+const INTERNAL: [&str; 2] = ["shardedClusterCardinalityForDirectConns", "addOrRemoveShardInProgress"];
+
+/// One setting.
+struct Setting {
+    /// Its name, for people.
+    what: String,
+    command: Document,
+    /// The action on the server that the command needs; `None` if it writes to `config`.
+    action: Option<&'static str>,
+}
+
+/// The settings in a document of a collection of `config`. `queries` are the rows of [`QUERY_SHAPES`]. Pure.
+fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Setting> {
+    let id = row.get("_id").map(definitions::shown).unwrap_or_default();
+    let one = |what, action, command| vec![Setting { what, command, action }];
+    match (collection, id.as_str()) {
+        (PARAMETERS, id) if INTERNAL.contains(&id) => Vec::new(),
+        (PARAMETERS, "querySettings") => {
+            let shapes = row.get_array("settingsArray").into_iter().flatten();
+            shapes
+                .filter_map(Bson::as_document)
+                .filter_map(|shape| of_query_shape(shape, queries))
+                .collect()
+        }
+        (PARAMETERS, _) => {
+            row.remove("_id");
+            row.remove("clusterParameterTime");
+            let command = doc! { "setClusterParameter": { &id: row } };
+            one(format!("cluster parameter {id}"), Some("setClusterParameter"), command)
+        }
+        (_, "ReadWriteConcernDefaults") => {
+            let mut command = doc! { "setDefaultRWConcern": 1 };
+            command.extend(row.into_iter().filter(|(name, _)| name.starts_with("default")));
+            match command.len() {
+                1 => Vec::new(),
+                _ => one(
+                    "default read and write concern".to_owned(),
+                    Some("setDefaultRWConcern"),
+                    command,
+                ),
+            }
+        }
+        _ => one(format!("setting {id}"), None, upsert(collection, row)),
+    }
+}
+
+fn of_query_shape(shape: &Document, queries: &[Document]) -> Option<Setting> {
+    let hash = shape.get("queryShapeHash")?;
+    // Another version may compute another hash of the same query.
+    let apart = queries.iter().find(|row| row.get("_id") == Some(hash));
+    let query = apart.unwrap_or(shape).get("representativeQuery").unwrap_or(hash);
+    Some(Setting {
+        what: format!("query settings {}", definitions::shown(hash)),
+        command: doc! { "setQuerySettings": query, "settings": shape.get("settings")? },
+        action: Some("querySettings"),
+    })
+}
+
+fn upsert(collection: &str, row: Document) -> Document {
+    let update = doc! { "q": { "_id": { "$eq": row.get("_id").cloned() } }, "u": row, "upsert": true };
+    doc! { "update": collection, "updates": [update], "writeConcern": majority() }
+}
+
+/// Why a setting would stop the writes of a target with so many members. Servers do not check that.
+fn unsatisfiable(command: &Document, members: usize) -> Option<String> {
+    let wanted = command
+        .get_document("defaultWriteConcern")
+        .ok()?
+        .get("w")
+        .and_then(number)?;
+    let why = format!("the target has too few members for w: {wanted}; add them, and run setDefaultRWConcern");
+    (wanted > members.max(1) as i64).then_some(why)
+}
+
+async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceFault> {
+    let Some(found) = source.collections().into_iter().find(|one| one.namespace == *name) else {
+        return Ok(Vec::new());
+    };
+    let damaged = |detail| SourceFault::Document {
+        namespace: name.clone(),
+        detail,
+    };
+    let all = all_documents(source, found.uuid).await?;
+    all.iter()
+        .map(|row| definitions::decode(row).map_err(damaged))
+        .collect()
+}
+
+async fn of_item(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, SourceFault> {
+    let queries = rows(source, &Namespace::new("config", QUERY_SHAPES)).await?;
+    let rows = rows(source, &item.from).await?;
+    Ok(rows
+        .into_iter()
+        .flat_map(|row| settings(&item.from.coll, row, &queries))
+        .collect())
+}
+
+/// The rights that the chosen settings need.
+pub(super) async fn needed_rights(
+    source: &dyn Source,
+    chosen: &Chosen,
+) -> Result<Vec<(&'static str, Resource)>, SourceFault> {
+    let mut needed = Vec::new();
+    for item in chosen.items.iter().filter(|item| item.kind == Kind::Settings) {
+        let actions = of_item(source, item)
+            .await?
+            .into_iter()
+            .filter_map(|setting| setting.action);
+        needed.extend(actions.map(|action| (action, Resource::Server)));
+    }
+    Ok(needed)
+}
+
+/// Sends a command. `Ok(Some)` is the reason why the target rejects it.
+async fn rejection(target: &Target, db: &str, command: &Document) -> Result<Option<String>, LoadFault> {
+    match target.run(db, command).await {
+        Ok(reply) => Ok(first_write_error(&reply)),
+        Err(LoadFault::Refused { detail, .. }) => Ok(Some(detail)),
+        Err(other) => Err(other),
+    }
+}
+
+/// Gives the members of a new cluster the parameters of the old config servers, and returns those that were left out. Only a
+/// mongos takes the commands, and there is none yet, so the rows are written.
+pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Result<Vec<String>, LoadFault> {
+    let mut left_out = Vec::new();
+    for row in rows(old, &Namespace::new("config", PARAMETERS)).await? {
+        let id = row.get_str("_id").unwrap_or_default().to_owned();
+        let command = upsert(PARAMETERS, row);
+        for member in members.iter().filter(|_| !INTERNAL.contains(&id.as_str())) {
+            let why = match rejection(member, "config", &command).await {
+                Err(LoadFault::Unauthorized { .. }) => Some("the user may not write it".to_owned()),
+                other => other?,
+            };
+            if let Some(why) = why {
+                left_out.push(format!("cluster parameter {id}: {why}; set it through a mongos"));
+                break;
+            }
+        }
+    }
+    Ok(left_out)
+}
+
+impl Load<'_> {
+    /// Applies the chosen settings, without those that the target rejects.
+    pub(super) async fn server_settings(&self) -> Result<(), LoadFault> {
+        for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::Settings) {
+            let mut documents = 0;
+            for Setting { what, command, action } in of_item(self.source, item).await? {
+                let db = if action.is_some() { "admin" } else { "config" };
+                let why = match unsatisfiable(&command, self.survey.about.hosts.len()) {
+                    None => rejection(self.target, db, &command).await?,
+                    why => why,
+                };
+                match why {
+                    Some(why) => self.ledger.leave_out(what, why),
+                    None => documents += 1,
+                }
+            }
+            self.ledger
+                .advance(&item.to, Stage::Done { documents, bytes: 0 })
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_concern_that_the_target_cannot_satisfy_is_not_set() {
+        let row =
+            |w: Bson| doc! { "_id": "ReadWriteConcernDefaults", "defaultWriteConcern": { "w": w }, "updateOpTime": 1 };
+        let command = |w: Bson| settings("settings", row(w), &[]).remove(0).command;
+        assert_eq!(
+            command(2.into()),
+            doc! { "setDefaultRWConcern": 1, "defaultWriteConcern": { "w": 2 } }
+        );
+        assert!(unsatisfiable(&command(2.into()), 1).is_some());
+        assert_eq!(unsatisfiable(&command(2.into()), 2), None);
+        assert_eq!(unsatisfiable(&command("majority".into()), 1), None);
+    }
+}
