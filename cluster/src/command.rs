@@ -650,6 +650,26 @@ pub enum Command {
         /// The nodes that reported this level. Refused if the cluster has other nodes by now.
         nodes: BTreeSet<NodeId>,
     },
+    /// Records which members an agent sees at the source.
+    RecordMembers {
+        /// The replica set.
+        set: ReplicaSetId,
+        /// The agent's incarnation.
+        incarnation: Incarnation,
+        /// Their addresses.
+        members: Vec<String>,
+    },
+    /// Records that the head cannot apply an oplog entry, or that it has applied it after all.
+    SetHeadStop {
+        /// The replica set.
+        set: ReplicaSetId,
+        /// The sender's incarnation.
+        incarnation: Incarnation,
+        /// The sender's epoch.
+        epoch: Epoch,
+        /// The entry before it, and the reason for users.
+        stop: Option<(Optime, String)>,
+    },
 }
 
 impl Command {
@@ -662,6 +682,7 @@ impl Command {
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }
+            Command::RecordMembers { .. } | Command::SetHeadStop { .. } => Level::THIRD,
             _ => Level::SECOND,
         }
     }

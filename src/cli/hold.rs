@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::confirm;
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Format, table};
+use crate::output::{Format, table, warning};
 use crate::restore_point;
 
 /// Keep the state before a loss until it is released.
@@ -107,7 +107,9 @@ impl Hold {
                     .await?
             }
         };
-        format.print(&changed, |view| list(std::slice::from_ref(view)))
+        format.print(&changed, |view| {
+            warning(view.behind.as_ref()) + &list(std::slice::from_ref(view))
+        })
     }
 }
 

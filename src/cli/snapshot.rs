@@ -14,7 +14,7 @@ use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
 use crate::client::Client;
 use crate::failure::Outcome;
-use crate::output::{Format, bytes, counted, pairs, table};
+use crate::output::{Format, bytes, counted, pairs, table, warning};
 use crate::restore_point;
 
 /// Pause between two looks at a snapshot that the command waits for.
@@ -36,7 +36,7 @@ pub enum Snapshot {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
-        /// Wait until the snapshot is complete
+        /// Wait until the snapshot is complete, and fail unless it has every write that the source had confirmed
         #[arg(long)]
         wait: bool,
         /// How long the snapshot stays [default: as long as the schedule says]
@@ -107,7 +107,8 @@ impl Snapshot {
                 keep,
             } => {
                 let name = deployment_name::or_only(client, name).await?;
-                let mut asked: SnapshotView = client.post_empty(&all(&name)).await?;
+                let mut asked: SnapshotView = client.post_empty(&format!("{}?current={wait}", all(&name))).await?;
+                let behind = asked.behind.take();
                 if keep || expires.is_some() {
                     let change = change(keep.then_some(true), expires);
                     asked = client.post(&one(&name, &asked.id), &change).await?;
@@ -117,7 +118,7 @@ impl Snapshot {
                 } else {
                     asked
                 };
-                format.print(&view, taken_text)
+                format.print(&SnapshotView { behind, ..view }, taken_text)
             }
             Snapshot::List { name, .. } => {
                 let name = deployment_name::or_only(client, name).await?;
@@ -202,17 +203,17 @@ fn instant(view: &SnapshotView) -> String {
 }
 
 fn taken_text(view: &SnapshotView) -> String {
-    let deployment = view.replica_set.deployment();
+    let (deployment, warning) = (view.replica_set.deployment(), warning(view.behind.as_ref()));
     if view.complete {
         return format!(
-            "{}\nnext: headwater restore {} --at snapshot:{} --to-dir ./dump",
+            "{warning}{}\nnext: headwater restore {} --at snapshot:{} --to-dir ./dump",
             show_text(view),
             restored_as(view),
             view.id
         );
     }
     format!(
-        "Snapshot {} is being taken.\nnext: headwater snapshot show {deployment} {}",
+        "{warning}Snapshot {} is being taken.\nnext: headwater snapshot show {deployment} {}",
         view.id, view.id
     )
 }

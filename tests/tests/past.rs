@@ -226,7 +226,7 @@ async fn a_restore_that_cannot_succeed_is_refused_before_it_writes_and_a_refused
         tokio::time::timeout(Duration::from_secs(60), restore(&uri, &["--ns-include", "shop.*"])).await??;
     ensure!(incomplete.code == 12, "{} {}", incomplete.code, incomplete.stderr);
     let last = incomplete.stdout.trim().lines().last().unwrap_or_default();
-    ensure!(last.contains("the target refused index at_1 of shop.young"), "{last}");
+    ensure!(last.contains("incomplete: index at_1 of shop.young"), "{last}");
     ensure!(
         count(target.client(), "shop", "young").await? == 1000 && count(target.client(), "shop", "people").await? == 50
     );

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use headwater_cluster::{Command, State, placement};
+use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
-use headwater_protocol::agent::{DeploymentOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind};
+use headwater_protocol::agent::{
+    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind,
+};
 use serde::de::DeserializeOwned;
 
 use crate::api::backup::Backup;
@@ -65,6 +67,7 @@ impl Backup {
             uri: d.uri.clone(),
             members: sharding::orders(d),
             stored_as: d.stored_as.clone(),
+            seeds: seeds(&state, name, d),
         });
         OrdersReply {
             deployments: deployments.collect(),
@@ -122,4 +125,21 @@ impl Backup {
         }
         Ok(())
     }
+}
+
+/// Where the servers that a deployment's connection string should lead to were last seen.
+fn seeds(state: &State, name: &DeploymentName, deployment: &Deployment) -> Option<MemberOrder> {
+    if deployment.sharding.is_some() {
+        let config = checkpoints::config_server_set(state, name)?;
+        return sharding::orders(deployment)
+            .into_iter()
+            .find(|member| member.set == config.set());
+    }
+    let mut sets = state.replica_sets.range(ReplicaSetId::all_of(name));
+    let (stored, record) = sets.find(|(_, record)| !record.members.is_empty())?;
+    let renamed = deployment.stored_as.iter().find(|(_, former)| *former == stored.set());
+    Some(MemberOrder {
+        set: renamed.map_or(stored.set(), |(present, _)| present).to_owned(),
+        hosts: record.members.clone(),
+    })
 }

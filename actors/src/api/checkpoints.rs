@@ -70,6 +70,7 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         possibly_inconsistent: None,
         differed_until: None,
         waits_for: waits_for(checkpoint),
+        behind: None,
         replica_set: set,
     }
 }

@@ -13,6 +13,7 @@ use headwater_restore::naming::Pattern;
 use crate::api::backup::Backup;
 use crate::base::error::not_found;
 use crate::base::submit::submit;
+use crate::replica_set::catch_up::Patience;
 
 impl Backup {
     /// The active holds of a deployment, and the collections that users empty on purpose.
@@ -28,12 +29,19 @@ impl Backup {
                 .holds
                 .get(name)
                 .map_or_else(Vec::new, |holds| holds.purges.iter().cloned().collect()),
+            behind: None,
         })
     }
 
     /// Places a hold: everything up to an instant can be restored until the hold is released.
     pub async fn place_hold(&self, name: &DeploymentName, request: HoldRequest) -> Result<HoldsView, Refusal> {
-        let at = self.held_instant(name, &request.at).await?;
+        let (mut at, is_present) = self.held_instant(name, &request.at).await?;
+        let mut behind = None;
+        if is_present {
+            let present = self.present(name, None, Patience::Brief).await;
+            let (reached, is_present) = self.held_instant(name, &request.at).await?;
+            (at, behind) = (reached, present.behind(reached).filter(|_| is_present));
+        }
         let reason = request.reason.filter(|reason| !reason.trim().is_empty());
         let hold = Hold {
             at,
@@ -48,7 +56,10 @@ impl Backup {
             hold,
         };
         submit(&self.node.ctx.control, command).await?;
-        self.holds(name).await
+        Ok(HoldsView {
+            behind,
+            ..self.holds(name).await?
+        })
     }
 
     /// Releases a hold, so that retention may remove what it kept.
@@ -75,8 +86,8 @@ impl Backup {
         self.holds(name).await
     }
 
-    /// The position of an instant that can be restored.
-    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<Ts, Refusal> {
+    /// The position of an instant that can be restored, and whether it only stands for the present or a later instant.
+    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), Refusal> {
         let timeline = self.timeline_view(name).await?;
         let latest = timeline
             .ranges
@@ -103,7 +114,8 @@ impl Backup {
         let is_after_begin = timeline.ranges.iter().any(|range| key(range.range.from) <= key(wanted));
         // An instant after the newest entry means that entry, since the source may write nothing more.
         match is_after_begin {
-            true => Ok(Ts::from(if key(wanted) > key(latest) { latest } else { wanted })),
+            true if key(wanted) > key(latest) || *at == At::Latest => Ok((latest.into(), true)),
+            true => Ok((wanted.into(), false)),
             false => {
                 let message =
                     format!("nothing of {name} can be restored up to that instant: see `headwater timeline {name}`");

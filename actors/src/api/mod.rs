@@ -18,6 +18,7 @@ mod metrics;
 mod namespaces;
 mod overview;
 mod past;
+mod present;
 mod reading;
 mod restores;
 mod rewind;

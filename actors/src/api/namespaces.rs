@@ -21,6 +21,7 @@ impl Backup {
         let (namespaces, matching) = request.page.of(all, |one| one.name.as_str())?;
         Ok(Namespaces {
             at: plan.at,
+            behind: plan.behind,
             matching,
             namespaces,
         })

@@ -1,7 +1,7 @@
 //! Requests that read the past. Each is checked before its answer begins; later errors end the answer's stream.
 
 use headwater_model::DeploymentName;
-use headwater_protocol::admin::At;
+use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
@@ -51,7 +51,7 @@ impl Backup {
         options: &ReadOptions,
         work: impl Resumable + 'static,
     ) -> Result<ArchiveStream, Refusal> {
-        let subject = self.subject(name, options).await?;
+        let subject = self.subject_until(name, options, &at).await?;
         answer(&self.node.past_reads, subject, options, |reading, out| async move {
             reading.run(at, work, &out).await
         })
@@ -62,7 +62,9 @@ impl Backup {
     pub async fn changes(&self, name: &DeploymentName, request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
         let (bursts, interest) = Bursts::new(&request)?;
         let options = request.options.clone();
-        let subject = self.subject(name, &options).await?;
+        let subject = self
+            .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
+            .await?;
         answer(&self.node.past_reads, subject, &options, |reading, out| async move {
             reading.changes(&request, bursts, &interest, &out).await
         })
@@ -73,7 +75,9 @@ impl Backup {
     pub async fn versions(&self, name: &DeploymentName, request: VersionsRequest) -> Result<ArchiveStream, Refusal> {
         let (collection, key) = (namespace(&request.namespace)?, versions::key(&request.id)?);
         let options = request.options.clone();
-        let subject = self.subject(name, &options).await?;
+        let subject = self
+            .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
+            .await?;
         answer(&self.node.past_reads, subject, &options, |reading, out| async move {
             reading.versions(&request, &collection, &key, &out).await
         })
@@ -83,8 +87,14 @@ impl Backup {
     /// Compares two instants, or one with the live database.
     pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, Refusal> {
         let names = Namespaces::parse(&request.namespaces).map_err(Refusal::invalid)?;
-        let subject = self.subject(name, &request.options).await?;
-        let (source, is_cluster) = (self.compared_source(name, &request)?, subject.is_cluster());
+        // A comparison with the source reads only its first instant from the backup.
+        let newer = if request.to_source || request.from == At::Latest {
+            &request.from
+        } else {
+            &request.to
+        };
+        let subject = self.subject_until(name, &request.options, newer).await?;
+        let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
         answer(
             &self.node.past_reads,
             subject,
@@ -120,6 +130,23 @@ impl Backup {
                 })
             }
         }
+    }
+
+    /// The subject of a request that reads up to `at`, and what it lacks if that means the present.
+    async fn subject_until(
+        &self,
+        name: &DeploymentName,
+        options: &ReadOptions,
+        at: &At,
+    ) -> Result<(Subject, Option<Behind>), Refusal> {
+        let present = self.present_for(name, options.replica_set.as_deref(), at).await;
+        let subject = self.subject(name, options).await?;
+        // If nothing can be read, the request itself says so.
+        let latest = match at {
+            At::Latest => subject.latest().await.ok(),
+            _ => None,
+        };
+        Ok((subject, latest.and_then(|latest| present.behind(latest))))
     }
 
     pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {

@@ -35,9 +35,12 @@ impl Backup {
         let options = request.options.clone();
         let subject = self.subject(name, &options).await?;
         let (backup, name) = (self.clone(), name.clone());
-        answer(&self.node.past_reads, subject, &options, |reading, out| async move {
-            backup.run_rewind(&name, collection, request, &reading, &out).await
-        })
+        answer(
+            &self.node.past_reads,
+            (subject, None),
+            &options,
+            |reading, out| async move { backup.run_rewind(&name, collection, request, &reading, &out).await },
+        )
         .await
     }
 
@@ -100,7 +103,7 @@ impl Backup {
     }
 
     async fn complete_snapshot(&self, name: &DeploymentName) -> Result<SnapshotId, Refusal> {
-        let mut snapshot = self.take_snapshot(name).await?;
+        let mut snapshot = self.take_snapshot(name, false).await?;
         while !snapshot.complete {
             sleep(POLL_INTERVAL).await;
             snapshot = self.snapshot(name, &snapshot.id).await?;

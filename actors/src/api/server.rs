@@ -82,6 +82,7 @@ impl Backup {
             PeerRequest::Status(set) => value(self.local_status(&set).await?),
             PeerRequest::GroomDecision(set) => value(node.set(&set).await?.live_status.groom_decision()),
             PeerRequest::Standing(set) => value(node.set(&set).await?.standing().await?),
+            PeerRequest::CatchUp(set, at_least, patience) => value(self.catch_up_here(&set, at_least, patience).await?),
             PeerRequest::TrySource(_) | PeerRequest::TestChannels if !node.ctx.control.is_leader() => {
                 let message = "this node is not the leader; try again";
                 Err(Refusal::new(RefusalKind::Unavailable, message))

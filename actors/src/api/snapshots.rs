@@ -1,13 +1,14 @@
 //! Snapshots, as users request and delete them.
 
 use headwater_cluster::Command;
-use headwater_model::{DeploymentName, SnapshotId};
-use headwater_protocol::admin::SnapshotView;
+use headwater_model::{DeploymentName, Phase, ReplicaSetId, SnapshotId};
+use headwater_protocol::admin::{Behind, SnapshotView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::api::backup::Backup;
 use crate::base::error::not_found;
 use crate::base::submit::submit;
+use crate::replica_set::catch_up::Patience;
 
 impl Backup {
     /// All snapshots, oldest first.
@@ -16,14 +17,22 @@ impl Backup {
         Ok(self.snapshot_views(name))
     }
 
-    /// Requests a snapshot; [`Backup::snapshot`] shows when it is complete.
-    pub async fn take_snapshot(&self, name: &DeploymentName) -> Result<SnapshotView, Refusal> {
+    /// Requests a snapshot; [`Backup::snapshot`] shows when it is complete. With `current` it is rejected unless it will
+    /// have every confirmed write. A checkpoint always has, since it begins with an entry at the source.
+    pub async fn take_snapshot(&self, name: &DeploymentName, current: bool) -> Result<SnapshotView, Refusal> {
         self.known(name)?;
         let deployments = &self.node.ctx.control.state().deployments;
         if deployments.get(name).is_some_and(|known| known.sharding.is_some()) {
             return self.take_checkpoint(name).await;
         }
         let set = self.only_set(name)?;
+        let behind = self.behind_for_snapshot(&set, current).await;
+        if let (Some(behind), true) = (&behind, current) {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("no snapshot of {name} was taken: {behind}"),
+            ));
+        }
         let host = &self.node.ctx.host;
         let id = crate::tasks::snapshot::new_id(host).map_err(Refusal::internal)?;
         let state = self.node.ctx.control.state();
@@ -42,7 +51,18 @@ impl Backup {
         if let Ok(owned) = self.node.set(&set).await {
             owned.snapshot_waker.wake();
         }
-        self.snapshot(name, &id).await
+        let view = self.snapshot(name, &id).await?;
+        Ok(SnapshotView { behind, ..view })
+    }
+
+    async fn behind_for_snapshot(&self, set: &ReplicaSetId, current: bool) -> Option<Behind> {
+        // A scan that has not ended yet will end after every write so far, and the snapshot waits for it.
+        if self.node.ctx.control.state().replica_sets.get(set)?.phase <= Phase::Transferring {
+            return None;
+        }
+        let patience = if current { Patience::Long } else { Patience::Brief };
+        let present = self.present(set.deployment(), Some(set.set()), patience).await;
+        present.behind(present.stored)
     }
 
     /// One snapshot.

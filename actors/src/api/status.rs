@@ -236,6 +236,7 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
             .and_then(|image| state.repair_after(set, image.incarnation, image.at.ts))
             .map(|repair| repair.at.ts.into()),
         waits_for: None,
+        behind: None,
     }
 }
 

@@ -15,10 +15,12 @@ use bytes::Bytes;
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::{NodeId, Program};
 use headwater_host::{Transport, TransportError};
-use headwater_model::ReplicaSetId;
+use headwater_model::{ReplicaSetId, Ts};
 use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, Refusal, RefusalKind, SourceTrial, SyncEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::replica_set::catch_up::Patience;
 
 /// The message kind of these requests; Raft uses the lower ones.
 pub const KIND: u8 = 16;
@@ -63,6 +65,9 @@ pub enum PeerRequest {
     GroomDecision(ReplicaSetId),
     /// To the owner: how far the backup is, and whether it goes on. Answered with [`crate::replica_set::standing::BackupPosition`].
     Standing(ReplicaSetId),
+    /// To the owner: wait until the backup has every confirmed write, and this position. Answered with
+    /// [`crate::replica_set::catch_up::CaughtUp`].
+    CatchUp(ReplicaSetId, Ts, Patience),
     /// To the leader: let an agent try a connection string.
     TrySource(SourceTrial),
     /// To the leader: send a test notification to every channel.

@@ -41,6 +41,11 @@ impl Node {
         node
     }
 
+    /// Whether this node was made by [`Node::reading`].
+    pub(crate) fn only_reads(&self) -> bool {
+        self.floor.get() == Some(&Epoch(u64::MAX))
+    }
+
     fn idle(mut ctx: NodeContext) -> Arc<Node> {
         let store_timings = Timings::default();
         ctx.objects = Arc::new(TimedObjects {

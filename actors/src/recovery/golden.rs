@@ -78,6 +78,8 @@ fn sample() -> Catalog {
                     recovery_image: Some(image()),
                     problem: None,
                     next_snapshot_ms: Some(1_795_360_000_000),
+                    members: Vec::new(),
+                    head_stops: Vec::new(),
                 },
             },
             named("one", Some(image())),

@@ -405,6 +405,8 @@ fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
         recovery_image: image.cloned(),
         problem: None,
         next_snapshot_ms: None,
+        members: Vec::new(),
+        head_stops: Vec::new(),
     }
 }
 

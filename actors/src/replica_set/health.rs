@@ -106,9 +106,12 @@ impl HealthInputs<'_> {
             .filter(|lag| self.is_complete && *lag >= self.behind_s.min(BEHIND_S))
         {
             let tip_ms = self.tip.map_or(0, |tip| i64::from(tip.ts.seconds()) * 1000);
-            let cure = match is_store_well {
-                true => "check the load and the network of source, agent and daemon",
-                false => "the store does not take them",
+            let cure = match (is_store_well, &self.report.only_secondary) {
+                (true, Some(member)) => {
+                    format!("the agent reads only {member}; check whether that member lags or is delayed")
+                }
+                (true, None) => "check the load and the network of source, agent and daemon".to_owned(),
+                (false, _) => "the store does not take them".to_owned(),
             };
             let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));

@@ -19,6 +19,9 @@ use crate::base::submit::submit;
 use crate::replica_set::live_status::{AgentReport, FetchedDocuments};
 use crate::replica_set::{ReplicaSetContext, Stores};
 
+/// How long a report waits for the control state to take the members of the source.
+const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
+
 impl ReplicaSetContext {
     /// Answers `open`: what the agent shall send, and from which position on.
     pub async fn open_stream(&self, request: OpenRequest) -> Result<OpenReply, Refusal> {
@@ -228,7 +231,10 @@ impl ReplicaSetContext {
                 ..PollReply::default()
             });
         }
-        let heard = Instant::now();
+        let (heard, look) = (
+            Instant::now(),
+            (!reopen).then(|| self.looks.exchange(&request)).flatten(),
+        );
         let now_ms = self.ctx.host.clock.now_ms();
         let clocks = request.clock_ms.map(|agent_ms| ClocksView {
             agent_ahead_seconds: (agent_ms - now_ms) / 1000,
@@ -247,12 +253,16 @@ impl ReplicaSetContext {
             scan: request.scan,
             fault: request.fault,
             shard: self.live_status.last_report().shard,
+            only_secondary: request.only_secondary,
         });
         if reopen {
             return Ok(PollReply {
                 reopen,
                 ..PollReply::default()
             });
+        }
+        if state.level >= Level::THIRD && !request.members.is_empty() && request.members != record.members {
+            self.record_members(&record, request.members).await;
         }
         if let Some(entry) = request.written_noop {
             self.noop_written(entry).await?;
@@ -265,11 +275,25 @@ impl ReplicaSetContext {
         }
         Ok(PollReply {
             compare: self.source_reads.order(),
+            look,
             reopen,
             fetch: self.live_status.open_requests(),
             balancer: self.balancer_order()?,
             noop: self.wanted_noop().await?,
         })
+    }
+
+    /// Stores where the source was seen. The backup must go on without a leader, and the next report tries again.
+    async fn record_members(&self, record: &ReplicaSet, members: Vec<String>) {
+        let (set, incarnation) = (self.id.clone(), record.incarnation);
+        let command = Command::RecordMembers {
+            set,
+            incarnation,
+            members,
+        };
+        if let Ok(Err(refusal)) = tokio::time::timeout(MEMBERS_WITHIN, submit(&self.ctx.control, command)).await {
+            tracing::debug!(set = %self.id, "the members of the source were not recorded: {}", refusal.message);
+        }
     }
 
     /// The agent that has the lease, if it is another one.

@@ -34,6 +34,8 @@ pub struct AgentReport {
     pub fault_since: Option<Instant>,
     /// The name of the shard that the source says it is.
     pub shard: Option<String>,
+    /// The address of the secondary, if the agent reads only that server.
+    pub only_secondary: Option<String>,
 }
 
 /// How far the majority may lag behind the primary before this is reported, in seconds: an idle primary writes an entry

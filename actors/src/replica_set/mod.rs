@@ -2,6 +2,7 @@
 
 mod balancer;
 pub mod blocks;
+pub mod catch_up;
 mod checkpoint_noops;
 pub mod comparison;
 pub mod health;
@@ -9,6 +10,7 @@ pub mod holds;
 pub mod image_requests;
 pub(crate) mod ingest;
 pub mod live_status;
+mod looks;
 pub mod lost_blocks;
 pub mod scratch;
 pub mod standing;
@@ -35,6 +37,7 @@ use crate::base::context::NodeContext;
 use crate::base::encryption::{self, Purpose};
 use crate::replica_set::comparison::{HeadRequests, SourceReads};
 use crate::replica_set::live_status::LiveStatus;
+use crate::replica_set::looks::Looks;
 
 /// The stores of one incarnation.
 #[derive(Clone)]
@@ -60,6 +63,8 @@ pub struct ReplicaSetContext {
     pub repository: Repository,
     /// The live status, in memory only.
     pub live_status: LiveStatus,
+    /// The questions about the position of the source.
+    looks: Looks,
     /// Makes the supervisor read the control state.
     pub supervisor_waker: Waker,
     /// Wakes the child that owns the head.
@@ -147,6 +152,7 @@ impl ReplicaSetContext {
             check_waker: Waker::default(),
             image_requests: crate::replica_set::image_requests::ImageRequests::default(),
             head_requests: HeadRequests::default(),
+            looks: epoch.map_or_else(Looks::default, Looks::of),
             source_reads: SourceReads::default(),
             images: Arc::default(),
             head: Arc::default(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use headwater_cluster::ImageRef;
+use headwater_cluster::{ImageRef, Level};
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
@@ -196,7 +196,11 @@ impl HeadStore {
         self.wait_for_background_work().await?;
         self.head.trim_capped(CAPPED_SLACK_PERCENT).await?;
         tracing::debug!("image begins");
-        let epoch = self.set.record()?.1.epoch;
+        let (state, record) = self.set.record()?;
+        let epoch = record.epoch;
+        if state.level >= Level::THIRD {
+            self.head.count_for_images().await?;
+        }
         if let Some(at) = consistent_from {
             self.head.set_consistent_from(at);
         }

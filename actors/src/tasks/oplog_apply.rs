@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
 use headwater_cluster::integrity::{RepairedImage, Soundness};
-use headwater_cluster::{Command, ImageRef};
+use headwater_cluster::{Command, ImageRef, Level};
 use headwater_model::{Optime, SnapshotId, Ts};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
@@ -110,6 +110,33 @@ impl OplogApplyWork {
         self.recovery_image_at = self.head.head.applied();
         self.recovery_image_ms = self.set.ctx.host.clock.now_ms();
         Ok(())
+    }
+
+    /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
+    async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+        let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
+        let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
+        let known = record.head_stop().map(|stop| stop.after);
+        let stop = match &outcome {
+            Err(Fault::Blocked(why)) if known != Some(applied) && state.level >= Level::THIRD => {
+                Some((applied, why.clone()))
+            }
+            // A newer release knows the entry.
+            Ok(()) if known.is_some_and(|after| applied > after) => None,
+            _ => return outcome,
+        };
+        let (set, incarnation, epoch) = (self.set.id.clone(), record.incarnation, record.epoch);
+        let recorded = submit(
+            &self.set.ctx.control,
+            Command::SetHeadStop {
+                set,
+                incarnation,
+                epoch,
+                stop,
+            },
+        )
+        .await;
+        outcome.and(recorded.map(drop).map_err(Fault::from))
     }
 
     /// How far an open checkpoint lets the head go.
@@ -360,13 +387,13 @@ impl Work for OplogApplyWork {
             bound = self.bound()?;
             if let Some(limit) = self.limit(&bound) {
                 let until = Some(Optime::new(limit, i64::MAX));
-                apply_watched(&mut self.head, &slice, until, Some(&mut self.watch))?;
+                self.apply(&slice, until).await?;
                 if slice.header.last.ts > limit {
                     self.held = Some(slice);
                     break;
                 }
             } else {
-                apply_watched(&mut self.head, &slice, None, Some(&mut self.watch))?;
+                self.apply(&slice, None).await?;
             }
             self.head.flush_if_needed().await?;
             pace = NextStep::Again;

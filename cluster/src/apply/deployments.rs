@@ -114,6 +114,10 @@ pub(crate) fn set_source(
     known.active |= redact::is_withheld(&known.uri);
     uri.clone_into(&mut known.uri);
     known.stored_as.clone_from(stored_as);
+    // The members of the former source must not lead an agent back to it.
+    for set in state.sets_of(name).cloned().collect::<Vec<_>>() {
+        replica_sets::find(state, &set)?.members.clear();
+    }
     for (set, incarnation) in ending {
         replica_sets::start_incarnation(state, set, *incarnation)?;
     }

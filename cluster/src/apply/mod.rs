@@ -74,6 +74,17 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::PublishRecoveryImage { set, epoch, image } => {
             replica_sets::publish_recovery_image(state, set, *epoch, image)
         }
+        Command::RecordMembers {
+            set,
+            incarnation,
+            members,
+        } => replica_sets::record_members(state, set, *incarnation, members),
+        Command::SetHeadStop {
+            set,
+            incarnation,
+            epoch,
+            stop,
+        } => replica_sets::set_head_stop(state, set, *incarnation, *epoch, stop.as_ref()),
         Command::SetProblem {
             set,
             incarnation,

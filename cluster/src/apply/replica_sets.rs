@@ -5,7 +5,7 @@ use headwater_model::{Epoch, Incarnation, Optime, Phase, ReplicaSetId, limits};
 use super::phases;
 use crate::queries::deployments;
 use crate::records::nodes::NodeId;
-use crate::records::replica_sets::{ImageRef, ReplicaSet};
+use crate::records::replica_sets::{HeadStop, ImageRef, ReplicaSet};
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
 use crate::text::shorten;
@@ -55,6 +55,8 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         recovery_image: None,
         problem: None,
         next_snapshot_ms: None,
+        members: Vec::new(),
+        head_stops: Vec::new(),
     };
     let answer = fresh.assigned();
     state.replica_sets.insert(set.clone(), fresh);
@@ -173,6 +175,46 @@ pub(crate) fn set_problem(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     known.problem = problem.map(|text| shorten(text, limits::PROBLEM_MAX_BYTES));
+    Ok(Response::Done)
+}
+
+pub(crate) fn record_members(
+    state: &mut State,
+    set: &ReplicaSetId,
+    incarnation: Incarnation,
+    members: &[String],
+) -> Answer {
+    let is_too_long = |member: &String| member.len() > limits::ADDRESS_OF_MEMBER_MAX_BYTES;
+    if members.len() > limits::SOURCE_MEMBERS_MAX || members.iter().any(is_too_long) {
+        return Err(Response::refused(
+            RefusalKind::Limit,
+            "these cannot be the members of a replica set",
+        ));
+    }
+    let known = find(state, set)?;
+    check_incarnation(set, known, incarnation)?;
+    members.clone_into(&mut known.members);
+    Ok(Response::Done)
+}
+
+pub(crate) fn set_head_stop(
+    state: &mut State,
+    set: &ReplicaSetId,
+    incarnation: Incarnation,
+    epoch: Epoch,
+    stop: Option<&(Optime, String)>,
+) -> Answer {
+    let known = find(state, set)?;
+    check_incarnation(set, known, incarnation)?;
+    check_epoch(set, known, epoch)?;
+    let stops = &mut known.head_stops;
+    stops.retain(|stop| stop.incarnation != incarnation);
+    stops.extend(stop.map(|(after, reason)| HeadStop {
+        incarnation,
+        after: *after,
+        reason: shorten(reason, limits::PROBLEM_MAX_BYTES),
+    }));
+    stops.drain(..stops.len().saturating_sub(limits::HEAD_STOPS_KEPT));
     Ok(Response::Done)
 }
 

@@ -59,6 +59,7 @@ impl Catalog {
         let sets = state.replica_sets.iter().map(|(set, record)| CatalogEntry::ReplicaSet {
             set: set.clone(),
             record: ReplicaSet {
+                members: Vec::new(),
                 epoch: Epoch::default(),
                 node: NodeId::default(),
                 problem: None,

@@ -29,6 +29,30 @@ pub struct ReplicaSet {
     pub problem: Option<String>,
     /// When the next scheduled snapshot is due, milliseconds since 1970.
     pub next_snapshot_ms: Option<i64>,
+    /// The addresses of the source's members when an agent last saw them. Since level 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// The incarnations whose oplog has an entry that cannot be applied, the oldest first. Since level 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub head_stops: Vec<HeadStop>,
+}
+
+impl ReplicaSet {
+    /// Where the head of the present incarnation has stopped.
+    pub fn head_stop(&self) -> Option<&HeadStop> {
+        self.head_stops.iter().find(|stop| stop.incarnation == self.incarnation)
+    }
+}
+
+/// An oplog entry that cannot be applied, so that no later instant of its incarnation can be restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeadStop {
+    /// The incarnation.
+    pub incarnation: Incarnation,
+    /// The entry before it.
+    pub after: Optime,
+    /// What is wrong with it, for users.
+    pub reason: String,
 }
 
 /// Names a stored image.

@@ -198,6 +198,17 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             now_ms: 1_795_360_000_000,
         },
         crate::samples::repair("repaired", 9_000),
+        Command::RecordMembers {
+            set: set(),
+            incarnation: Incarnation(1),
+            members: vec!["db1:27017".to_owned()],
+        },
+        Command::SetHeadStop {
+            set: set(),
+            incarnation: Incarnation(1),
+            epoch: Epoch(1),
+            stop: Some((at(9_001), "an unknown entry".to_owned())),
+        },
         Command::RaiseLevel {
             level: Level(2),
             nodes: [NodeId(1)].into(),
@@ -275,10 +286,12 @@ fn name(command: &Command) -> &'static str {
         Command::ExpectPurges { .. } => NAMES[62],
         Command::TrimOplogBetween { .. } => NAMES[63],
         Command::PublishRepair { .. } => NAMES[64],
+        Command::RecordMembers { .. } => NAMES[65],
+        Command::SetHeadStop { .. } => NAMES[66],
     }
 }
 
-pub const NAMES: [&str; 65] = [
+pub const NAMES: [&str; 67] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -344,4 +357,6 @@ pub const NAMES: [&str; 65] = [
     "ExpectPurges",
     "TrimOplogBetween",
     "PublishRepair",
+    "RecordMembers",
+    "SetHeadStop",
 ];

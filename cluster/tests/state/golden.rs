@@ -13,14 +13,16 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 9] = [
+const SINCE_0_2_0: [&str; 11] = [
     "PublishRepair",
     "ExpectPurges",
     "PlaceHold",
     "RaiseLevel",
+    "RecordMembers",
     "ReleaseHold",
     "ResumeRestore",
     "RewordAlert",
+    "SetHeadStop",
     "SetSource",
     "TrimOplogBetween",
 ];

@@ -5,9 +5,10 @@ import { BrowseTab } from "../browse/BrowseTab";
 import { CompareTab } from "../browse/CompareTab";
 import { deploymentOf } from "../model/alerts";
 import { hostsOf } from "../model/commands";
+import { behindText } from "../model/format";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
-import { DeploymentContext } from "../state/deployment";
+import { DeploymentContext, lastBehind } from "../state/deployment";
 import { usePoll } from "../state/requests";
 import { deploymentLink, route } from "../state/route";
 import { may, type Right } from "../state/session";
@@ -39,6 +40,7 @@ const TABS: { title: string; View: ComponentType; right?: Right }[] = [
 
 export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
   const current = TABS.find(({ title }) => title.toLowerCase() === tab);
+  const behind = lastBehind.value?.name === name && lastBehind.value.behind;
   return (
     <Loaded from={usePoll(deploymentApi(name).show)}>
       {(view) => (
@@ -57,6 +59,7 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
               {reason}
             </Notice>
           ))}
+          {behind && <Notice tone="warning">{behindText(behind)}</Notice>}
           <OtherAlerts name={view.name} />
           <nav class="tabs" aria-label="Deployment">
             {TABS.filter(({ right }) => may(right)).map(({ title }) => (

@@ -27,7 +27,7 @@ export function HoldsTab() {
 }
 
 function Holds({ holds }: { holds: HoldView[] }) {
-  const { api, name } = useDeployment();
+  const { api, name, ofPresent } = useDeployment();
   const keeps = (hold: HoldView) => `${counted(hold.snapshots, "snapshot")} and a window of ${hold.window_hours} h`;
   const place = (
     <DialogButton
@@ -35,7 +35,7 @@ function Holds({ holds }: { holds: HoldView[] }) {
       right="operate"
       primary
       onSubmit={({ text }) =>
-        api.placeHold({ at: parseInstant(text("at"), timeZone.value), reason: text("reason") || null })
+        ofPresent(api.placeHold({ at: parseInstant(text("at"), timeZone.value), reason: text("reason") || null }))
       }
     >
       <Field label="Point in time" name="at" required defaultValue="latest" hint={`For example ${INSTANT_EXAMPLES}`} />

@@ -35,7 +35,7 @@ function retentionText(reason: string, { tiers }: SnapshotView) {
 }
 
 export function SnapshotsTab() {
-  const { api, showsAll } = useDeployment();
+  const { api, showsAll, ofPresent } = useDeployment();
   // The day that is chosen in the calendar. The list has none.
   const [day, setDay] = useState<string>();
   const actions = (
@@ -52,7 +52,7 @@ export function SnapshotsTab() {
           Calendar
         </button>
       </fieldset>
-      <ActionButton label="Take snapshot" right="operate" primary action={api.takeSnapshot} />
+      <ActionButton label="Take snapshot" right="operate" primary action={() => ofPresent(api.takeSnapshot())} />
     </>
   );
   return (

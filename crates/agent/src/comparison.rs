@@ -109,11 +109,14 @@ async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
 }
 
 async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, Failure> {
-    let (node, _) = match order.member {
-        ComparedMember::Secondary => ctx.source.reader().await?,
-        ComparedMember::Primary => ctx.source.primary().await?,
+    let (node, newest) = match order.member {
+        ComparedMember::Secondary => ctx.source.reaching(order.at, None).await?,
+        ComparedMember::Primary => {
+            let (primary, _) = ctx.source.primary().await?;
+            let newest = primary.reach(order.at).await?;
+            (primary, newest)
+        }
     };
-    let newest = node.reach(order.at).await?;
     let mut answer = Answer {
         ctx,
         number: order.number,

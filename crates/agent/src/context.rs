@@ -8,6 +8,8 @@ use headwater_protocol::agent::{BalancerReport, NoopEntry, Refusal, RefusalKind,
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::scan::plan::DocumentCount;
+use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::{Source, SourceError};
@@ -66,25 +68,54 @@ impl From<Refusal> for StreamError {
 
 /// The state that the poll reports. The tail and the scan update it.
 #[derive(Debug, Default)]
-pub struct Status(Mutex<StreamState>);
+pub struct Status {
+    state: Mutex<StreamState>,
+    /// What keeps the initial sync from making progress.
+    pub(crate) stalls: Stalls,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamState {
     pub(crate) source_last: Option<Optime>,
+    /// What a majority has by the word of the only secondary. That member may be far from it, so no read waits for it.
+    pub(crate) heard_committed: Option<Optime>,
     pub(crate) source_newest: Option<Optime>,
+    pub(crate) members: Vec<String>,
+    pub(crate) only_secondary: Option<String>,
     /// When the source last answered.
     pub(crate) source_heard: Option<Instant>,
     /// How far the source's clock is ahead of this machine's, in milliseconds.
     pub(crate) source_ahead_ms: Option<i64>,
     pub(crate) scan: Option<ScanProgress>,
+    /// The part of `scan` that was given up, and is read again.
+    pub(crate) given_up: DocumentCount,
     pub(crate) fault: Option<StreamFault>,
     pub(crate) written_noop: Option<NoopEntry>,
     pub(crate) balancer: Option<BalancerReport>,
 }
 
+impl StreamState {
+    /// The progress of the scan, in which no document counts twice.
+    pub(crate) fn lasting_scan(&self) -> Option<ScanProgress> {
+        self.scan.map(|scan| ScanProgress {
+            documents: scan.documents.saturating_sub(self.given_up.documents),
+            bytes: scan.bytes.saturating_sub(self.given_up.bytes),
+            ..scan
+        })
+    }
+}
+
 impl Status {
+    /// The status of a stream that was just opened.
+    pub(crate) fn with(stalls: Stalls) -> Status {
+        Status {
+            state: Mutex::default(),
+            stalls,
+        }
+    }
+
     pub(crate) fn change<T>(&self, with: impl FnOnce(&mut StreamState) -> T) -> T {
-        with(&mut self.0.lock())
+        with(&mut self.state.lock())
     }
 
     /// Records that the source has reached this position.

@@ -23,6 +23,7 @@ mod documents;
 pub mod http;
 pub mod orders;
 pub mod poll;
+mod position;
 pub mod scan;
 pub mod service_client;
 pub mod settings;

@@ -9,7 +9,8 @@ use futures::future::AbortHandle;
 use headwater_host::Host;
 use headwater_model::DeploymentName;
 use headwater_protocol::agent::{
-    ClusterReport, DeploymentFault, DeploymentOrder, OrdersRequest, RefusalKind, SourceTrial, SourceTried, StreamFault,
+    ClusterReport, DeploymentFault, DeploymentOrder, MemberOrder, OrdersRequest, RefusalKind, SourceTrial, SourceTried,
+    StreamFault,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -105,6 +106,7 @@ impl StreamOrder {
             uri,
             members,
             stored_as,
+            seeds: _,
         } = order;
         let members = members.into_iter().map(|member| StreamOrder {
             deployment: deployment.clone(),
@@ -136,7 +138,7 @@ impl Drop for Running {
 }
 
 /// Sent with every request for orders: faults of streams whose replica set is not known yet, and what was found in
-/// sharded clusters.
+/// sharded clusters. The streams also find their seeds here, which must not restart them as a changed order does.
 #[derive(Clone, Debug, Default)]
 pub struct AgentReports(Arc<Mutex<ReportedState>>);
 
@@ -145,6 +147,7 @@ struct ReportedState {
     faults: BTreeMap<StreamKey, StreamFault>,
     clusters: BTreeMap<DeploymentName, ClusterReport>,
     tried: BTreeMap<u64, SourceTried>,
+    seeds: BTreeMap<DeploymentName, MemberOrder>,
 }
 
 impl AgentReports {
@@ -163,6 +166,14 @@ impl AgentReports {
     /// Sets which members a cluster has.
     pub fn cluster(&self, report: ClusterReport) {
         self.change(|reported| reported.clusters.insert(report.deployment.clone(), report));
+    }
+
+    /// The connection string of a stream with the members that were last seen, if those are known.
+    pub(crate) fn uri_of_seeds(&self, order: &StreamOrder) -> Option<String> {
+        let seeds = self.change(|reported| reported.seeds.get(&order.deployment).cloned())?;
+        // The hosts of a shard come from its cluster, and a direct connection asks that no other member is read.
+        let is_direct = order.uri.to_lowercase().contains("directconnection=true");
+        (order.member.is_none() && !is_direct).then(|| member_uri(&order.uri, &seeds.set, &seeds.hosts))
     }
 
     /// Removes the reports of a stream that is being stopped.
@@ -234,6 +245,11 @@ async fn follow(
                         host.spawn(async move { reports.tried(trial::carry_out(&*source, within, order).await) });
                     trials.insert(trial, task.abort_handle());
                 }
+                let seeds = reply
+                    .deployments
+                    .iter()
+                    .filter_map(|order| Some((order.deployment.clone(), order.seeds.clone()?)));
+                reports.change(|reported| reported.seeds = seeds.collect());
                 let wanted = reply.deployments.into_iter().flat_map(StreamOrder::all_of);
                 let wanted = wanted.map(|order| (order.key(), order)).collect();
                 let before = streams.len();
@@ -335,6 +351,7 @@ mod tests {
             hosts: vec!["b:1".to_owned()],
         }];
         let streams = StreamOrder::all_of(DeploymentOrder {
+            seeds: None,
             deployment: DeploymentName::new("shop").unwrap(),
             uri: "mongodb://a:1/?replicaSet=cfg".to_owned(),
             members,

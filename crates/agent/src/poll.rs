@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bson::{RawDocumentBuf, doc, rawdoc};
-use headwater_model::{Ts, limits};
-use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest};
+use bson::{RawDocumentBuf, rawdoc};
+use headwater_model::limits;
+use headwater_protocol::agent::{FetchRequest, Looked, NoopEntry, NoopOrder, PollRequest};
 use tokio::time::Instant;
 
 use crate::comparison::Comparisons;
@@ -14,43 +14,13 @@ use crate::scan::{begin, listing};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
-use crate::{balancer, capacity, documents};
-
-/// How long a server of the source may take to answer before the source is reported as silent.
-const SOURCE_WITHIN: Duration = Duration::from_secs(2);
+use crate::{balancer, capacity, documents, position};
 
 /// A report without an answer is replaced by a new one after this time, because the service takes it for the present state.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
 /// A stream counts as idle only this long after its last order, since the next range of a comparison may take a moment.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-
-/// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
-async fn record_source_position(ctx: &StreamContext) {
-    // A secondary may lag. The primary has the newest entry, and knows best what a majority has.
-    let primary = tokio::time::timeout(SOURCE_WITHIN, ctx.source.primary()).await;
-    let has_primary = matches!(primary, Ok(Ok(_)));
-    let asked = match has_primary {
-        true => primary,
-        false => tokio::time::timeout(SOURCE_WITHIN, ctx.source.reader()).await,
-    };
-    let Ok(Ok((_, hello))) = asked else { return };
-    let now_ms = ctx.host.clock.now_ms();
-    ctx.status.change(|state| {
-        state.source_ahead_ms = hello
-            .clock_ms
-            .map(|clock_ms| clock_ms - now_ms)
-            .or(state.source_ahead_ms);
-        // Without a primary, a secondary answers, which may be far behind. Then only a newer position counts as a sign of life.
-        if has_primary || hello.newest > state.source_newest {
-            state.source_heard = Some(Instant::now());
-        }
-        state.source_newest = state.source_newest.max(hello.newest);
-    });
-    if let Some(at) = hello.majority {
-        ctx.status.source_at(at);
-    }
-}
 
 /// Polls until the service asks to open the stream again. Comparisons run beside the poll, so that a slow read delays
 /// neither reports nor checkpoints.
@@ -65,22 +35,26 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
     let mut ordered: Option<Instant> = None;
+    let mut looked = Looked::default();
     loop {
-        record_source_position(ctx).await;
+        position::record(ctx).await;
         let state = ctx.status.snapshot();
         let request = PollRequest {
             agent: ctx.settings.agent_id.clone(),
             incarnation: ctx.incarnation,
-            source_last: state.source_last,
+            source_last: state.source_last.max(state.heard_committed),
             source_newest: state.source_newest,
             source_silent_ms: state.source_heard.map_or(0, |heard| heard.elapsed().as_millis() as u64),
             clock_ms: Some(ctx.host.clock.now_ms()),
             source_ahead_ms: state.source_ahead_ms,
-            scan: state.scan,
-            fault: state.fault,
+            scan: state.lasting_scan(),
+            fault: state.fault.or_else(|| ctx.status.stalls.first()),
             written_noop: state.written_noop,
             balancer: state.balancer,
             compared: comparisons.report(),
+            looked: Some(looked),
+            members: state.members,
+            only_secondary: state.only_secondary,
         };
         let asked = Instant::now();
         let reply = ctx.service.poll(&ctx.set, &request);
@@ -122,13 +96,15 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
                 continue;
             }
         }
+        if let Some(order) = reply.look {
+            looked = position::look(ctx, order).await;
+            // A user waits for this report, so poll again at once.
+            continue;
+        }
         // A comparison waits for its report, so that ends the pause.
         let _ = tokio::time::timeout(pause, comparisons.ended()).await;
     }
 }
-
-/// How long a majority may take to commit a no-op entry before it is written again.
-const NOOP_WITHIN_MS: i32 = 5_000;
 
 /// Writes a no-op entry for a checkpoint, unless the last one is late enough. `None`: nothing new to report.
 async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry> {
@@ -140,28 +116,14 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
     if known.is_some_and(is_done) {
         return None;
     }
-    let command = doc! {
-        "appendOplogNote": 1, "data": { "headwater": order.checkpoint.as_str() },
-        "writeConcern": { "w": "majority", "wtimeout": NOOP_WITHIN_MS },
-    };
-    let reply = match ctx.source.primary().await {
-        Ok((primary, _)) => primary.command("admin", command).await,
-        Err(error) => Err(error),
-    };
-    let at = match &reply {
-        // Without a majority the entry may be rolled back.
-        Ok(reply) if reply.contains_key("writeConcernError") => None,
-        Ok(reply) => reply.get_timestamp("operationTime").ok(),
-        Err(_) => None,
-    };
-    match at {
-        Some(at) => Some(NoopEntry {
+    match position::write_noop(ctx, order.checkpoint.as_str()).await {
+        Ok(at) => Some(NoopEntry {
             checkpoint: order.checkpoint.clone(),
             attempt: order.attempt,
-            at: Ts::from(at),
+            at,
         }),
-        None => {
-            tracing::warn!(set = %ctx.set, ?reply, "cannot write the no-op entry of a checkpoint; trying again");
+        Err(error) => {
+            tracing::warn!(set = %ctx.set, %error, "cannot write the no-op entry of a checkpoint; trying again");
             None
         }
     }
@@ -170,7 +132,7 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
 /// Reads the documents of one request and sends them, in as many frames as they need.
 async fn answer(ctx: &StreamContext, mut request: FetchRequest) -> Result<(), StreamError> {
     // The head may be ahead of a lagging server. Documents that this server does not have yet must not count as missing.
-    let (node, _) = ctx.source.level(ctx.status.floor()).await?;
+    let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
     let before = node.newest(ReadConcern::Local).await?;
     let rest = match listing::database_of(&node, request.collection).await? {
         Some(db) => match ship_as_exactly_as_possible(ctx, &node, &db, &mut request).await {

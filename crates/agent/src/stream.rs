@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use headwater_host::{Backoff, Host};
 use headwater_model::{Incarnation, ReplicaSetId};
-use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, StreamFault};
+use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, StreamFault};
 
 use crate::context::{Status, StreamContext, StreamError};
 use crate::orders::{AgentReports, StreamOrder};
 use crate::poll;
+use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
-use crate::source::{Connect, Hello, Member, Source, privileges};
+use crate::source::{Connect, Hello, Member, Source, SourceError, privileges};
 use crate::throttle::SharedRate;
 use crate::{scan, sharding, tail};
 
@@ -42,6 +43,8 @@ pub async fn run(
         rate,
         order,
         known: None,
+        prefers_seeds: false,
+        stalls: Stalls::default(),
     };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
@@ -85,6 +88,12 @@ pub(crate) fn set_of(hello: &Hello) -> Result<&String, StreamFault> {
             "name other members in the deployment's connection string, or wait until it is a secondary",
         ));
     }
+    if hello.lacks_indexes {
+        return Err(refused(
+            "the member has buildIndexes: false, so a backup of it would lack the indexes of its replica set",
+            "name another member, or the whole replica set, in the deployment's connection string",
+        ));
+    }
     Ok(set)
 }
 
@@ -98,13 +107,15 @@ struct Stream {
     order: StreamOrder,
     /// The replica set and incarnation for which faults are reported, once the stream was opened.
     known: Option<(ReplicaSetId, Incarnation)>,
+    /// Whether the source was last found by its seeds, and not by the connection string.
+    prefers_seeds: bool,
+    stalls: Stalls,
 }
 
 impl Stream {
     /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
     async fn open_stream(&mut self) -> Result<(), StreamError> {
-        let source = Source::connect(&*self.connect, &self.order.uri, self.settings.source_timeout).await?;
-        let (node, hello) = source.reader().await?;
+        let (source, node, hello) = self.find_source().await?;
         if self.order.member.is_none() && (hello.router || hello.config_server) {
             let Err(end) = self.inspect_cluster(&source).await;
             return Err(end);
@@ -114,7 +125,10 @@ impl Stream {
             return Err(StreamError::Fault(fault));
         }
         let (request, reply) = self.open(&set, &node).await?;
-        self.known = Some((set.clone(), reply.incarnation));
+        let known = self.known.replace((set.clone(), reply.incarnation));
+        if known != self.known || reply.sync.is_none() {
+            self.stalls.clear();
+        }
         self.reports.fault(&self.order, None);
         let ctx = StreamContext {
             host: self.host.clone(),
@@ -125,11 +139,44 @@ impl Stream {
             incarnation: reply.incarnation,
             server_version: request.server_version,
             sends_leaves: reply.level > 1,
-            status: Status::default(),
+            status: Status::with(self.stalls.clone()),
             rate: self.rate.clone(),
         };
         ctx.status.source_at(request.oplog_last);
         hold(Arc::new(ctx), reply).await
+    }
+
+    /// Connects by the connection string. If that leads to no member any more, the members that were last seen are tried.
+    async fn find_source(&mut self) -> Result<(Source, Member, Hello), SourceError> {
+        let (connect, timeout) = (self.connect.clone(), self.settings.source_timeout);
+        let by = async |uri: &str| {
+            let source = Source::connect(&*connect, uri, timeout).await?;
+            let (node, hello) = source.reader().await?;
+            Ok((source, node, hello))
+        };
+        let seeds = self.reports.uri_of_seeds(&self.order);
+        if let (Some(seeds), true) = (&seeds, std::mem::take(&mut self.prefers_seeds))
+            && let Ok(found) = by(seeds).await
+        {
+            self.prefers_seeds = true;
+            return Ok(found);
+        }
+        let first = by(&self.order.uri).await;
+        let is_lost = match &first {
+            Ok((_, _, hello)) => !hello.router && (hello.set.is_none() || !hello.primary && !hello.secondary),
+            Err(error) => matches!(error, SourceError::Lost(_)),
+        };
+        if let Some(seeds) = seeds.filter(|_| is_lost)
+            && let Ok(found) = by(&seeds).await
+        {
+            tracing::warn!(
+                deployment = %self.order.deployment,
+                "the connection string leads to no member, so those that were last seen are read: update it with `headwater deployment update`"
+            );
+            self.prefers_seeds = true;
+            return Ok(found);
+        }
+        first
     }
 
     /// The name under which the service stores the replica set.
@@ -200,6 +247,9 @@ impl Stream {
             written_noop: None,
             balancer: None,
             compared: None,
+            looked: Some(Looked::default()),
+            members: Vec::new(),
+            only_secondary: None,
         };
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {
@@ -216,12 +266,18 @@ impl Stream {
 async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
     let begun = reply.sync.as_ref().map(|sync| sync.begun.as_ref());
     let initial_sync = async {
-        match begun {
+        let ended = match begun {
             Some(None) => scan::begin::begin(&ctx).await,
-            Some(Some(begun)) if !begun.ended => {
-                scan::run(&ctx, begun).await?;
-                std::future::pending().await
-            }
+            Some(Some(begun)) if !begun.ended => scan::run(&ctx, begun).await,
+            _ => Ok(()),
+        };
+        match &ended {
+            Ok(()) => ctx.status.stalls.clear(),
+            Err(StreamError::Fault(fault)) => ctx.status.stalls.record(None, fault.clone()),
+            Err(StreamError::Reopen(_)) => {}
+        }
+        match (begun, ended) {
+            (Some(None), ended) | (_, ended @ Err(_)) => ended,
             _ => std::future::pending().await,
         }
     };

@@ -86,7 +86,7 @@ async fn holds(source: &Source, after: Optime) -> Result<(), StreamError> {
             ResumePoint::Wait(detail) if tokio::time::Instant::now() < deadline => detail,
             // If the primary has the entry, it only waits for a majority, as the tail would: after a restart that can
             // take minutes.
-            ResumePoint::Wait(_) if source.primary().await?.0.has(after).await? => return Ok(()),
+            ResumePoint::Wait(_) if source.foremost().await?.0.has(after).await? => return Ok(()),
             ResumePoint::Wait(detail) | ResumePoint::Lost(detail) => {
                 return Err(StreamError::Fault(StreamFault::OplogLost { detail }));
             }

@@ -135,9 +135,12 @@ pub struct DeploymentOrder {
     /// Replica sets that were renamed at the source. Maps each present name to the name under which its data are stored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stored_as: BTreeMap<String, String>,
+    /// Where the replica set, or the config servers, were last seen. The agent goes there if `uri` leads nowhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seeds: Option<MemberOrder>,
 }
 
-/// A replica set of a sharded cluster to stream, with the options and the login of the deployment's connection string.
+/// A replica set to stream, with the options and the login of the deployment's connection string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberOrder {
     /// The replica set's name.
@@ -316,6 +319,33 @@ pub struct PollRequest {
     /// What the agent found for a comparison of the backup with the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compared: Option<CompareReport>,
+    /// The answer to the last [`LookOrder`]. Agents before release 0.3.0 take no such order, and never send this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub looked: Option<Looked>,
+    /// The members that the primary names; empty if the agent reads one server only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// The address of the secondary, if the agent reads only that server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_secondary: Option<String>,
+}
+
+/// An order to find out at once how far a majority has confirmed the source's oplog.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LookOrder {
+    /// The number of the order, which the answer repeats.
+    pub number: u64,
+    /// If the source is not that far, the agent first writes a no-op entry.
+    pub at_least: Ts,
+}
+
+/// The answer to a [`LookOrder`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Looked {
+    /// The number of the order; 0 before the first.
+    pub number: u64,
+    /// No write that was confirmed before the order has a later position. `None` if no primary could tell.
+    pub confirmed: Option<Ts>,
 }
 
 /// A no-op entry in the source's oplog that a majority has committed.
@@ -468,6 +498,9 @@ pub struct PollReply {
     /// An order to read something for a comparison of the backup with the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compare: Option<CompareOrder>,
+    /// An order to ask the source for its position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub look: Option<LookOrder>,
 }
 
 /// A request for documents that the oplog changes and the scan did not read.

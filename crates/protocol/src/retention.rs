@@ -194,6 +194,9 @@ pub struct HoldsView {
     /// Patterns of the collections that are emptied on purpose, for example by a nightly purge. Data that disappears there causes
     /// neither an alert nor a hold.
     pub expected_purges: Vec<String>,
+    /// In the answer that places a hold on the present: why it may lack writes that were confirmed before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<crate::admin::Behind>,
 }
 
 /// A hold. Until a user releases it, it keeps the snapshots up to a point in time, and the oplog of the hours before it.

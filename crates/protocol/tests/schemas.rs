@@ -7,7 +7,7 @@ use std::path::Path;
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
-    RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, Timeline,
+    RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery, Timeline,
 };
 use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
@@ -47,6 +47,7 @@ fn schemas() -> Map<String, Value> {
             AddDeployment,
             ChangeSource,
             DeleteSnapshotQuery,
+            TakeSnapshotQuery,
             SnapshotChange,
             ScheduleChange,
             ScheduleQuery,

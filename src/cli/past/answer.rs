@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::printable;
 use crate::cli::deployment_name::Named;
-use crate::client::{Client, broken};
+use crate::client::{Client, next_piece};
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes};
@@ -99,7 +99,7 @@ impl Answer {
             if let Some(line) = self.lines.pop_front() {
                 return serde_json::from_slice(&line).map_err(|e| crate::client::unreadable(&e));
             }
-            let Some(chunk) = self.response.chunk().await.map_err(|e| broken(&e))? else {
+            let Some(chunk) = next_piece(&mut self.response).await? else {
                 return Err(Failure::new(Exit::Unreachable, "the answer is incomplete").help("run the command again"));
             };
             for piece in chunk.split_inclusive(|byte| *byte == b'\n') {

@@ -26,7 +26,7 @@ use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id};
-use crate::client::{Client, broken};
+use crate::client::{Client, next_piece};
 use crate::exit::Exit;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Format, print};
@@ -197,7 +197,8 @@ impl Api {
             .client
             .post_stream(&format!("/api/v1/deployments/{}/{route}", self.deployment), request)
             .await?;
-        Ok(response.bytes_stream().map_err(|e| refusal(broken(&e))).boxed())
+        let next = async |mut response| Ok(next_piece(&mut response).await?.map(|piece| (piece, response)));
+        Ok(futures::stream::try_unfold(response, next).map_err(refusal).boxed())
     }
 }
 

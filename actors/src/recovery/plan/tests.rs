@@ -36,6 +36,8 @@ fn record(incarnation: u64, phase: Phase, recovery_image: Option<u32>) -> Replic
         recovery_image: recovery_image.map(|seconds| image(incarnation, seconds)),
         problem: None,
         next_snapshot_ms: None,
+        members: Vec::new(),
+        head_stops: Vec::new(),
     }
 }
 

@@ -204,6 +204,9 @@ async fn only_the_streaming_agent_can_end_an_incarnation() {
         written_noop: None,
         balancer: None,
         compared: None,
+        looked: None,
+        members: Vec::new(),
+        only_secondary: None,
     };
     let lease = Command::GrantLease {
         deployment: set.id.deployment().clone(),

@@ -80,7 +80,7 @@ async fn oldest_open_transaction(node: &Member, after: Ts) -> Result<Option<Opti
 
 /// Collects what an initial sync starts with and sends it. Then the stream must be opened again to get the tail's order.
 pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
-    let (node, _) = ctx.source.reader().await?;
+    let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
     let newest = node.newest(ReadConcern::Local).await?;
     let open = oldest_open_transaction(&node, newest.ts).await?;
     let begin_fetching = open.unwrap_or(newest);

@@ -20,6 +20,7 @@ pub mod plan;
 pub mod read;
 pub mod remarks;
 mod small;
+pub(crate) mod stalls;
 pub mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +60,7 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
             .filter(|(_, outcome)| *outcome == Outcome::Dropped)
             .map(|(uuid, _)| uuid),
     );
-    let (node, _) = ctx.source.level(ctx.status.floor()).await?;
+    let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
     require_dropped(ctx, &node, &dropped).await?;
     let stop = node.newest(ReadConcern::Majority).await?;
     let end = SyncEnd {

@@ -19,6 +19,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 pub struct ScanNode {
     ctx: Arc<StreamContext>,
     chosen: Mutex<Option<(Member, Ts)>>,
+    /// The server at which a part last made no progress.
+    avoided: BlockingMutex<Option<String>>,
     load: BlockingMutex<LoadOfServer>,
 }
 
@@ -48,6 +50,7 @@ impl ScanNode {
         ScanNode {
             ctx,
             chosen: Mutex::new(None),
+            avoided: BlockingMutex::default(),
             load: BlockingMutex::default(),
         }
     }
@@ -64,7 +67,12 @@ impl ScanNode {
                 Err(_) => *chosen = None,
             }
         }
-        let (node, mark) = self.ctx.source.level(self.ctx.status.floor()).await?;
+        let avoided = self.avoided.lock().clone();
+        let (node, mark) = self
+            .ctx
+            .source
+            .level(self.ctx.status.floor(), avoided.as_deref())
+            .await?;
         self.load().start(node.address());
         *chosen = Some((node.clone(), mark));
         Ok(node)
@@ -95,7 +103,13 @@ impl ScanNode {
         pause
     }
 
-    /// Reports that a server failed, so that another one is chosen.
+    /// Reports that a server has failed again and again, so that it is chosen only if no other can be.
+    pub async fn avoid(&self, node: &Member) {
+        *self.avoided.lock() = Some(node.address().to_owned());
+        self.failed(node).await;
+    }
+
+    /// Reports that a server failed, so that one is chosen again.
     pub async fn failed(&self, node: &Member) {
         let mut chosen = self.chosen.lock().await;
         if chosen

@@ -1,4 +1,7 @@
 //! Reads the documents of one part, from any position, and splits them into pieces. It recovers from every error but a drop.
+//!
+//! An attempt counts as progress only if it gets further than all before it. Without progress, the next ones use another member
+//! or another shape of the query, and then the status names the collection.
 
 use std::time::Duration;
 
@@ -9,10 +12,10 @@ use headwater_model::Namespace;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::listing;
 use super::node::ScanNode;
 use super::part::{Job, Outcome};
 use super::plan::{DocumentCount, Method, ResumeToken, ScanPosition};
+use super::{listing, stalls};
 use crate::context::{StreamContext, StreamError};
 use crate::source::member::numbers;
 use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
@@ -36,8 +39,16 @@ const PIECES_PER_SLICE: usize = 10;
 const BATCH_BYTES: u64 = 4 << 20;
 /// The fewest documents to ask for, since the statistics of a collection can be wrong after a crash.
 const BATCH_MIN_DOCUMENTS: u64 = 16;
-/// After this many failures in a row without a new document, the stream is opened again.
+/// After so many attempts without progress another member is read. One failure may be chance, and a part in natural order has to
+/// begin again there.
+const OTHER_MEMBER_AFTER: u32 = 3;
+/// After so many the status names the collection: two members have failed, or one for some seconds.
+const STALLED_AFTER: u32 = 6;
+/// After more than these without an answer of the source, the stream is opened again.
 const FAILURES: u32 = 8;
+/// So often a part that begins again after the loss of its server counts its progress from the beginning. Servers do restart, but
+/// a document that takes down each of them must not keep a scan going round for ever.
+const FRESH_STARTS: u32 = 2;
 /// A longer `_id` is not used as a position, because the size of a slice's header is limited.
 const PLACE_MAX_BYTES: usize = 64 << 10;
 /// The first series with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
@@ -45,6 +56,18 @@ const START_AT_SINCE: (u32, u32) = (8, 0);
 
 /// Reads until the end of the part, or of its collection.
 pub async fn run(
+    ctx: &StreamContext,
+    nodes: &ScanNode,
+    job: Job,
+    out: mpsc::Sender<ScannedRun>,
+) -> Result<Outcome, StreamError> {
+    let place = Some((job.part.collection, job.part.part));
+    let outcome = attempts(ctx, nodes, job, out).await?;
+    ctx.status.stalls.progress(place);
+    Ok(outcome)
+}
+
+async fn attempts(
     ctx: &StreamContext,
     nodes: &ScanNode,
     job: Job,
@@ -63,7 +86,6 @@ pub async fn run(
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut overload = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
     loop {
-        let before = reader.counted;
         let (node, error) = match nodes.get().await {
             Ok(node) => match reader.read(ctx, nodes, &node).await {
                 Ok(()) => {
@@ -74,9 +96,15 @@ pub async fn run(
             },
             Err(error) => (None, error),
         };
-        if reader.counted != before {
+        reader.has_lost_server = error.is_server_gone();
+        if std::mem::take(&mut reader.has_advanced) {
             backoff.reset();
             overload.reset();
+        }
+        if backoff.failures().max(overload.failures()) + 1 >= STALLED_AFTER {
+            ctx.status
+                .stalls
+                .record(reader.place_of_stall(), stalls::fault(&reader.job.name, &error));
         }
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.
@@ -86,13 +114,18 @@ pub async fn run(
             continue;
         }
         if let Some(node) = &node
-            && let Some(end) = recover(nodes, &mut reader, node, &error).await?
+            && let Some(end) = recover(ctx, nodes, &mut reader, node, &error).await?
         {
             return Ok(end);
         }
         let wait = backoff.after_failure(ctx.host.entropy.number());
-        if backoff.failures() > FAILURES {
+        // A source that answers is not helped by a new stream, and the tail must go on meanwhile.
+        if backoff.failures() > FAILURES && !matches!(error, SourceError::Server { .. }) {
             return Err(error.into());
+        }
+        // Query settings hold for every member.
+        if let Some(node) = node.filter(|_| backoff.failures() >= OTHER_MEMBER_AFTER && !error.is_rejected()) {
+            nodes.avoid(&node).await;
         }
         tracing::warn!(collection = %reader.job.name, part = reader.job.part.part, "the scan was interrupted: {error}");
         tokio::time::sleep(wait).await;
@@ -101,6 +134,7 @@ pub async fn run(
 
 /// Prepares to read on after an error of this server; `Some` if there is nothing left to read.
 async fn recover(
+    ctx: &StreamContext,
     nodes: &ScanNode,
     reader: &mut Reader,
     node: &Member,
@@ -117,7 +151,8 @@ async fn recover(
                 return Ok(Some(Outcome::Dropped));
             }
         }
-        ErrorAction::StartOver => reader.start_over(),
+        ErrorAction::StartOver => reader.start_over(ctx),
+        ErrorAction::OtherShape => reader.has_limit = !reader.has_limit,
         ErrorAction::Refused if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) => {
             reader.finish().await;
             return Ok(Some(Outcome::Complete));
@@ -139,6 +174,8 @@ enum ErrorAction {
     Lookup,
     /// The position to continue from is gone.
     StartOver,
+    /// Query settings reject the shape of the command.
+    OtherShape,
     Refused,
     Retry,
 }
@@ -150,6 +187,8 @@ fn after(error: &SourceError) -> ErrorAction {
         ErrorAction::Lookup
     } else if error.is_place_lost() {
         ErrorAction::StartOver
+    } else if error.is_rejected() {
+        ErrorAction::OtherShape
     } else if error.is_unauthorized() {
         ErrorAction::Refused
     } else {
@@ -163,7 +202,17 @@ struct Reader {
     place: ScanPosition,
     /// Whether the server is taken to know `$_startAt`.
     has_start_at: bool,
+    /// Whether the command has a limit that it never reaches. That makes it another shape than a client's scan of everything.
+    has_limit: bool,
+    /// What was read since the beginning of the part.
     counted: DocumentCount,
+    /// The most documents that `counted` ever had.
+    furthest: u64,
+    /// Whether the last attempt lost its server, and how often that has reset `furthest`.
+    has_lost_server: bool,
+    fresh_starts: u32,
+    /// Whether the present attempt has raised `furthest`.
+    has_advanced: bool,
     piece_bytes: usize,
     out: mpsc::Sender<ScannedRun>,
 }
@@ -174,6 +223,11 @@ impl Reader {
         Reader {
             place,
             has_start_at: false,
+            has_limit: false,
+            has_lost_server: false,
+            fresh_starts: 0,
+            has_advanced: false,
+            furthest: counted.documents,
             counted,
             piece_bytes,
             out,
@@ -190,7 +244,12 @@ impl Reader {
                 collection = %self.job.name,
                 "reading the collection again from the start: its server changed or was restarted"
             );
-            self.start_over();
+            self.start_over(ctx);
+            if self.has_lost_server && self.fresh_starts < FRESH_STARTS {
+                (self.furthest, self.fresh_starts) = (0, self.fresh_starts + 1);
+            }
+        } else if matches!(self.place, ScanPosition::Natural(None) | ScanPosition::Range(None)) {
+            self.start_over(ctx);
         }
         let mut batches = node
             .stored_batches(&self.job.db, self.command(), &ctx.server_version)
@@ -207,8 +266,16 @@ impl Reader {
             let (took, bytes) = (asked.elapsed(), batch.bytes());
             self.take_batch(&batch, process.as_deref()).await?;
             drop(batch);
+            if self.counted.documents > self.furthest {
+                (self.furthest, self.has_advanced) = (self.counted.documents, true);
+                ctx.status.stalls.progress(self.place_of_stall());
+            }
             nodes.pause(took, bytes).await;
         }
+    }
+
+    fn place_of_stall(&self) -> stalls::Place {
+        Some((self.job.part.collection, self.job.part.part))
     }
 
     /// The id of the server process, if resume tokens are used.
@@ -225,6 +292,9 @@ impl Reader {
             "readConcern": { "level": "majority" },
             "batchSize": (BATCH_BYTES / self.job.document_bytes.max(1)).max(BATCH_MIN_DOCUMENTS) as i32,
         };
+        if self.has_limit {
+            command.append(cstr!("limit"), i64::MAX / 2);
+        }
         match (&self.job.part.method, &self.place) {
             (Method::Ranges(_), place) => {
                 command.append(cstr!("hint"), rawdoc! { "_id": 1 });
@@ -292,7 +362,12 @@ impl Reader {
     }
 
     /// Reads everything again, in slices with new numbers. Documents that come twice are harmless: the later one counts.
-    fn start_over(&mut self) {
+    fn start_over(&mut self, ctx: &StreamContext) {
+        let given_up = std::mem::take(&mut self.counted);
+        ctx.status.change(|state| {
+            state.given_up.documents += given_up.documents;
+            state.given_up.bytes += given_up.bytes;
+        });
         self.place = match self.job.part.method {
             Method::Natural => ScanPosition::Natural(None),
             Method::Ranges(_) => ScanPosition::Range(None),

@@ -32,6 +32,11 @@ pub enum SourceError {
     /// No answer, or no connection.
     #[error("{0}")]
     Lost(String),
+    /// The primary is needed, and the only server that may be asked is another member.
+    #[error(
+        "no primary can be asked: the agent reads only {0}; name the whole replica set with `headwater deployment update`"
+    )]
+    NoPrimary(String),
     /// An answer that cannot be interpreted.
     #[error("the source's answer is not understood: {0}")]
     Answer(String),
@@ -45,7 +50,10 @@ const MAJORITY_READS_OFF: i32 = 148;
 const MAX_TIME_EXPIRED: i32 = 50;
 const CAPPED_POSITION_LOST: i32 = 136;
 const QUERY_PLAN_KILLED: i32 = 175;
+/// `ShutdownInProgress` and `InterruptedAtShutdown`.
+const SHUTTING_DOWN: [i32; 2] = [91, 11600];
 const KEY_NOT_FOUND: i32 = 211;
+const REJECTED_BY_QUERY_SETTINGS: i32 = 411;
 /// `IngressRequestRateLimitExceeded`, of MongoDB 8.2 and later.
 const TOO_MANY_REQUESTS: i32 = 462;
 /// With this label a server asks for a pause, whatever the error.
@@ -93,6 +101,16 @@ impl SourceError {
     /// Whether the server asks for a pause.
     pub fn is_overloaded(&self) -> bool {
         matches!(self, SourceError::Overloaded(_))
+    }
+
+    /// Whether the server does not answer, or shuts down.
+    pub fn is_server_gone(&self) -> bool {
+        matches!(self, SourceError::Lost(_)) || SHUTTING_DOWN.into_iter().any(|code| self.is(code))
+    }
+
+    /// Whether query settings reject every command of this shape.
+    pub fn is_rejected(&self) -> bool {
+        self.is(REJECTED_BY_QUERY_SETTINGS)
     }
 
     /// Whether the collection no longer exists.

@@ -16,6 +16,10 @@ pub struct Hello {
     pub primary: bool,
     /// Whether it is a secondary.
     pub secondary: bool,
+    /// The address of the primary, if it knows one.
+    pub leader: Option<String>,
+    /// Whether it has `buildIndexes: false`, and so lists no index but that on `_id`.
+    pub lacks_indexes: bool,
     /// Whether it is a mongos.
     pub router: bool,
     /// Whether it is a config server of a sharded cluster.
@@ -52,6 +56,8 @@ impl Hello {
             members: [list("hosts"), list("passives")].concat(),
             primary: flag("isWritablePrimary") || flag("ismaster"),
             secondary: flag("secondary"),
+            leader: text("primary").map(|leader| leader.to_lowercase()),
+            lacks_indexes: reply.get_bool("buildIndexes").is_ok_and(|builds| !builds),
             router: text("msg").as_deref() == Some("isdbgrid"),
             config_server: reply.contains_key("configsvr"),
             majority: position("majorityOpTime"),

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bson::Binary;
 use bson::spec::BinarySubtype;
-use headwater_model::{CollectionUuid, Ts};
+use headwater_model::{CollectionUuid, Optime, Ts};
 
 pub use batch::{Batch, Batches, Piece};
 pub use connect::{Connect, Replies, Servers, Target};
@@ -28,6 +28,9 @@ pub use hello::Hello;
 pub use member::Member;
 use oplog::ReadConcern;
 pub use redact::Redactor;
+
+/// How long a member may take to answer before the next one is tried.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// A connected deployment.
 pub struct Source {
@@ -42,14 +45,46 @@ impl Source {
         Ok(Source { servers, timeout })
     }
 
-    /// A server to read from: a secondary if there is one.
+    /// A server to read from: a secondary if there is one that has the indexes of the set.
     pub async fn reader(&self) -> Result<(Member, Hello), SourceError> {
-        self.choose(Target::Secondary).await
+        let (node, hello) = self.choose(Target::Secondary).await?;
+        if !hello.lacks_indexes || self.is_direct() {
+            return Ok((node, hello));
+        }
+        match self.other_secondaries(&hello).await.into_iter().next() {
+            Some(other) => Ok(other),
+            None => self.primary().await,
+        }
     }
 
-    /// The primary. A direct connection always returns its only server.
+    /// The primary, or a mongos. A direct connection to another member has none: [`SourceError::NoPrimary`].
     pub async fn primary(&self) -> Result<(Member, Hello), SourceError> {
+        let (node, hello) = self.foremost().await?;
+        match hello.primary {
+            true => Ok((node, hello)),
+            false if self.is_direct() => Err(SourceError::NoPrimary(node.address().to_owned())),
+            false => Err(SourceError::Lost(format!(
+                "{} is no longer the primary",
+                node.address()
+            ))),
+        }
+    }
+
+    /// Of the servers that may be asked, the one with the newest data: the primary, or the only one of a direct connection.
+    pub async fn foremost(&self) -> Result<(Member, Hello), SourceError> {
         self.choose(Target::Primary).await
+    }
+
+    /// The secondaries beside the one of `hello` that answer, and that have the indexes of the set.
+    async fn other_secondaries(&self, hello: &Hello) -> Vec<(Member, Hello)> {
+        let addresses = hello.members.iter().map(|address| address.to_lowercase());
+        let others = addresses.filter(|address| ![&hello.me, &hello.leader].contains(&&Some(address.clone())));
+        let asked = others.map(async |address| {
+            let node = self.member(&address);
+            let hello = tokio::time::timeout(ANSWERS_WITHIN, node.hello()).await.ok()?.ok()?;
+            (hello.secondary && !hello.lacks_indexes).then_some((node, hello))
+        });
+        futures::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// The member with this address.
@@ -64,13 +99,36 @@ impl Source {
 
     /// A server to read from that already has everything that any server has shown as majority-committed, at least up
     /// to `floor`. Also returns the position that it has reached.
-    pub async fn level(&self, floor: Ts) -> Result<(Member, Ts), SourceError> {
-        let (primary, _) = self.primary().await?;
+    pub async fn level(&self, floor: Ts, avoided: Option<&str>) -> Result<(Member, Ts), SourceError> {
+        let (foremost, _) = self.foremost().await?;
         // The primary has everything that is majority-committed. If it is outdated itself, `floor` makes up for that.
-        let mark = primary.newest(ReadConcern::Local).await?.ts.max(floor);
-        let (node, _) = self.reader().await?;
-        node.reach(mark).await?;
-        Ok((node, mark))
+        let mark = foremost.newest(ReadConcern::Local).await?.ts.max(floor);
+        Ok((self.reaching(mark, avoided).await?.0, mark))
+    }
+
+    /// A server to read from, once it has reached a position, and its newest entry. If a secondary stands still or is `avoided`,
+    /// another one is taken, and at last the primary.
+    pub async fn reaching(&self, at: Ts, avoided: Option<&str>) -> Result<(Member, Optime), SourceError> {
+        let (first, hello) = self.reader().await?;
+        let is_avoided = |node: &Member| Some(node.address()) == avoided;
+        if self.is_direct() || hello.primary && !is_avoided(&first) {
+            return first.reach(at).await.map(|newest| (first, newest));
+        }
+        let (mut waiting, mut has_others) = (vec![first], false);
+        while let Some(node) = waiting.pop() {
+            if !is_avoided(&node) {
+                match node.reach_unless_stalled(at).await {
+                    Ok(newest) => return Ok((node, newest)),
+                    Err(error) if error.is_overloaded() => return Err(error),
+                    Err(error) => tracing::warn!("another member than {} is read: {error}", node.address()),
+                }
+            }
+            if !std::mem::replace(&mut has_others, true) {
+                waiting.extend(self.other_secondaries(&hello).await.into_iter().map(|(other, _)| other));
+            }
+        }
+        let (primary, _) = self.primary().await?;
+        primary.reach(at).await.map(|newest| (primary, newest))
     }
 
     /// Whether the connection string asks for this one server only.

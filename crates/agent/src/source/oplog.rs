@@ -26,6 +26,8 @@ impl ReadConcern {
 
 /// How long [`Member::reach`] waits for the majority.
 const REACH_WITHIN: Duration = Duration::from_secs(60);
+/// A secondary that lacks entries and applies none for so long stands still, as one does that is locked for a volume snapshot.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
 const REACH_STEP: Duration = Duration::from_millis(20);
 /// How long the server may hold back an empty batch of the tail.
 const AWAIT_DATA: Duration = Duration::from_millis(1000);
@@ -110,13 +112,26 @@ impl Member {
     /// Waits until this server's majority-committed view has reached `ts`, and returns its newest entry. Every later
     /// majority read at this server shows at least that much.
     pub async fn reach(&self, ts: Ts) -> Result<Optime, SourceError> {
-        let deadline = tokio::time::Instant::now() + REACH_WITHIN;
+        self.reach_while_it_advances(ts, REACH_WITHIN).await
+    }
+
+    /// Like [`Member::reach`], but gives up early if the server stands still.
+    pub async fn reach_unless_stalled(&self, ts: Ts) -> Result<Optime, SourceError> {
+        self.reach_while_it_advances(ts, STALLED_AFTER).await
+    }
+
+    async fn reach_while_it_advances(&self, ts: Ts, longest_stall: Duration) -> Result<Optime, SourceError> {
+        let began = tokio::time::Instant::now();
+        let (mut last, mut advanced) = (None, began);
         loop {
             let newest = self.newest(ReadConcern::Majority).await?;
             if newest.ts >= ts {
                 return Ok(newest);
             }
-            if tokio::time::Instant::now() >= deadline {
+            if last.replace(newest) != Some(newest) {
+                advanced = tokio::time::Instant::now();
+            }
+            if began.elapsed() >= REACH_WITHIN || advanced.elapsed() >= longest_stall {
                 return Err(SourceError::Lost(format!(
                     "the majority-committed point of {} stays at {} and does not reach {ts}",
                     self.address(),

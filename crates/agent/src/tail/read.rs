@@ -200,10 +200,20 @@ impl Reader<'_> {
         }
     }
 
+    /// The primary; `None` if the tail cannot change to it. The poll then reports how far the only member is behind.
+    async fn other_choice(&self) -> Result<Option<Member>, SourceError> {
+        match self.ctx.source.primary().await {
+            Err(SourceError::NoPrimary(_)) => Ok(None),
+            found => found.map(|(primary, _)| Some(primary)),
+        }
+    }
+
     /// A server that is isolated from the others keeps answering with nothing. Asks the primary whether there are newer
     /// entries.
     async fn overtaken(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        let (primary, _) = self.ctx.source.primary().await?;
+        let Some(primary) = self.other_choice().await? else {
+            return Ok(None);
+        };
         let newest = primary.newest(ReadConcern::Majority).await?;
         Ok((newest.ts > self.last.ts).then(|| {
             format!(
@@ -217,7 +227,9 @@ impl Reader<'_> {
 
     /// A server that is slow, or delayed on purpose, keeps sending entries, but old ones. Compares it with the primary.
     async fn lags(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        let (primary, _) = self.ctx.source.primary().await?;
+        let Some(primary) = self.other_choice().await? else {
+            return Ok(None);
+        };
         let here = node.newest(ReadConcern::Majority).await?;
         let there = primary.newest(ReadConcern::Majority).await?;
         let lag = there.ts.seconds().saturating_sub(here.ts.seconds());

@@ -58,6 +58,7 @@ impl Agent {
 pub fn protect(receiver: &Receiver, uri: &str) {
     let deployment = DeploymentName::new("shop").unwrap();
     receiver.kept().orders = vec![DeploymentOrder {
+        seeds: None,
         deployment,
         uri: uri.to_owned(),
         members: Vec::new(),

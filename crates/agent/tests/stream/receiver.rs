@@ -218,6 +218,7 @@ impl Kept {
                 let reopen = poll.incarnation != self.incarnation;
                 self.last_poll = Some(poll);
                 json(&PollReply {
+                    look: None,
                     reopen,
                     fetch: self.fetch.clone(),
                     noop: None,

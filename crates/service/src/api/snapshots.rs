@@ -1,7 +1,7 @@
 //! Snapshots, and the schedule by which they are taken and kept.
 
 use headwater_model::SnapshotId;
-use headwater_protocol::admin::{DeleteSnapshotQuery, SnapshotView};
+use headwater_protocol::admin::{DeleteSnapshotQuery, SnapshotView, TakeSnapshotQuery};
 use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::retention::{ScheduleChange, ScheduleQuery, ScheduleView, SnapshotChange};
 
@@ -14,7 +14,7 @@ use crate::permissions::Permission::{Operate, View};
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
         get("/api/v1/deployments/{name}/snapshots", View, "snapshot list", "Lists the snapshots, the oldest first.", snapshots),
-        post("/api/v1/deployments/{name}/snapshots", Operate, "snapshot take", "Takes a snapshot. The answer comes at once, with `complete: false`.", take_snapshot),
+        post("/api/v1/deployments/{name}/snapshots", Operate, "snapshot take", "Takes a snapshot. The answer comes once the backup has every confirmed write, or says that it is `behind`, with `complete: false`.", take_snapshot),
         get("/api/v1/deployments/{name}/snapshots/{id}", View, "snapshot show", "Shows a snapshot.", snapshot),
         post("/api/v1/deployments/{name}/snapshots/{id}", Operate, "snapshot change", "Changes how long a snapshot is kept.", change_snapshot),
         delete("/api/v1/deployments/{name}/snapshots/{id}", Operate, "snapshot delete", "Deletes a snapshot.", delete_snapshot),
@@ -31,8 +31,11 @@ async fn snapshots(request: Authorized) -> Answer<Vec<SnapshotView>> {
     Ok(request.backup.snapshots(&request.deployment()?).await?)
 }
 
-async fn take_snapshot(request: Authorized) -> Answer<SnapshotView> {
-    Ok(request.backup.take_snapshot(&request.deployment()?).await?)
+async fn take_snapshot(request: Authorized, query: Query<TakeSnapshotQuery>) -> Answer<SnapshotView> {
+    Ok(request
+        .backup
+        .take_snapshot(&request.deployment()?, query.0.current)
+        .await?)
 }
 
 async fn snapshot(request: Authorized) -> Answer<SnapshotView> {

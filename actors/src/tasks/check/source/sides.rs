@@ -149,6 +149,9 @@ impl Sides {
                 self.left_open();
                 Ok(None)
             }
+            Some((CompareOutcome::Failed { why }, _)) if member == ComparedMember::Primary => Err(Fault::Retry(
+                format!("a difference is neither confirmed nor repaired: {why}"),
+            )),
             Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
             Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
         }

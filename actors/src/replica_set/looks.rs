@@ -1,0 +1,110 @@
+//! Asks the agent how far a majority has confirmed the source's oplog. In memory only.
+
+use headwater_model::{Epoch, Ts};
+use headwater_protocol::agent::{LookOrder, Looked, PollRequest};
+use parking_lot::Mutex;
+
+/// A report of an agent counts as a look if the source had answered within this time before it.
+const FRESH_MS: u64 = 1000;
+
+/// The open question to the agent, and its last answer.
+#[derive(Debug, Default)]
+pub struct Looks(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    asked: LookOrder,
+    /// The number of the last order that a reply has carried.
+    handed_out: u64,
+    answered: Looked,
+}
+
+impl Looks {
+    /// The numbers begin with the epoch, so that an answer to a former owner matches no order of this one.
+    pub fn of(epoch: Epoch) -> Looks {
+        let looks = Looks::default();
+        let mut inner = looks.0.lock();
+        (inner.asked.number, inner.answered.number) = (epoch.0 << 32, epoch.0 << 32);
+        drop(inner);
+        looks
+    }
+
+    /// Orders a look, and returns its number.
+    pub fn ask(&self, at_least: Ts) -> u64 {
+        let asked = &mut self.0.lock().asked;
+        *asked = LookOrder {
+            number: asked.number + 1,
+            at_least: asked.at_least.max(at_least),
+        };
+        asked.number
+    }
+
+    /// The answer to this order or to a later one.
+    pub fn answer(&self, number: u64) -> Option<Looked> {
+        Some(self.0.lock().answered).filter(|answered| answered.number >= number)
+    }
+
+    /// Takes the answer in a report, and returns the order for the reply to it.
+    pub fn exchange(&self, report: &PollRequest) -> Option<LookOrder> {
+        let mut inner = self.0.lock();
+        // An agent before release 0.3.0 reads the position before each report, and so after the last reply.
+        let looked = report.looked.unwrap_or(Looked {
+            number: inner.handed_out,
+            confirmed: report
+                .source_last
+                .filter(|_| report.source_silent_ms < FRESH_MS)
+                .map(|at| at.ts),
+        });
+        if (inner.answered.number + 1..=inner.asked.number).contains(&looked.number) {
+            inner.answered = looked;
+        }
+        let open = Some(inner.asked).filter(|asked| asked.number > inner.answered.number)?;
+        inner.handed_out = open.number;
+        Some(open)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Optime;
+
+    use super::*;
+
+    fn report(at: u64, looked: Option<Looked>) -> PollRequest {
+        let source_last = Optime::new(Ts(at), 1);
+        let report =
+            serde_json::json!({ "agent": "a", "incarnation": 1, "source_last": source_last, "looked": looked });
+        serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn only_what_was_read_after_the_question_answers_it() {
+        let looks = Looks::of(Epoch(3));
+        let number = looks.ask(Ts::ZERO);
+        let looked = |number| {
+            Some(Looked {
+                number,
+                confirmed: Some(Ts(7)),
+            })
+        };
+        for other in [0, number - 1, number + 1] {
+            assert_eq!(
+                looks.exchange(&report(5, looked(other))).map(|order| order.number),
+                Some(number)
+            );
+            assert_eq!(looks.answer(number), None);
+        }
+        assert_eq!(looks.exchange(&report(5, looked(number))), None);
+        assert_eq!(looks.answer(number), looked(number));
+    }
+
+    #[test]
+    fn an_older_agent_answers_by_its_second_report() {
+        let looks = Looks::of(Epoch(3));
+        let number = looks.ask(Ts::ZERO);
+        looks.exchange(&report(5, None));
+        assert_eq!(looks.answer(number), None);
+        looks.exchange(&report(6, None));
+        assert_eq!(looks.answer(number).unwrap().confirmed, Some(Ts(6)));
+    }
+}

@@ -1,0 +1,199 @@
+//! How far the source is: for every report, and on an order of the service.
+//!
+//! Only the primary knows what a majority has confirmed. An agent that reads one secondary alone takes what that member has heard
+//! of the primary in its heartbeats.
+
+use std::time::Duration;
+
+use bson::{Bson, Document, doc};
+use headwater_model::{Optime, Ts};
+use headwater_protocol::agent::{LookOrder, Looked};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::context::StreamContext;
+use crate::source::hello::optime;
+use crate::source::{Member, SourceError};
+
+/// How long a server of the source may take to answer before the source is reported as silent.
+const SOURCE_WITHIN: Duration = Duration::from_secs(2);
+/// How long a look may take: members exchange a heartbeat every two seconds.
+const LOOK_WITHIN: Duration = Duration::from_secs(3);
+/// Pause between two attempts of a look. A heartbeat that arrives within it may have been sent before the look began.
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// How long a majority may take to commit a no-op entry before it is written again.
+const NOOP_WITHIN_MS: i32 = 5_000;
+
+/// What a secondary has heard of its primary.
+#[derive(Debug, PartialEq, Eq)]
+struct Hearsay {
+    /// The primary's newest entry.
+    newest: Optime,
+    /// The newest entry that a majority of the voting members has.
+    committed: Optime,
+    /// When that was heard, and the present time, by the secondary's clock in milliseconds.
+    heard_ms: i64,
+    now_ms: i64,
+}
+
+impl Hearsay {
+    /// Reads the reply to `replSetGetStatus`; `None` if the member sees no primary.
+    fn of(status: &Document) -> Option<Hearsay> {
+        let members: Vec<&Document> = status
+            .get_array("members")
+            .ok()?
+            .iter()
+            .filter_map(Bson::as_document)
+            .collect();
+        let position = |member: &Document| optime(member.get_document("optime").ok()?);
+        let primary = members
+            .iter()
+            .find(|member| member.get_i32("state").is_ok_and(|state| state == 1))?;
+        // A member's own commit point ends where its own oplog does. The reply does not tell who votes, so all count.
+        let mut positions: Vec<Optime> = members.iter().filter_map(|member| position(member)).collect();
+        positions.sort_by(|a, b| b.cmp(a));
+        let majority = usize::try_from(status.get_i32("writeMajorityCount").ok()?).ok()?;
+        Some(Hearsay {
+            newest: position(primary)?,
+            committed: *positions.get(majority.checked_sub(1)?)?,
+            heard_ms: primary.get_datetime("lastHeartbeat").ok()?.timestamp_millis(),
+            now_ms: status.get_datetime("date").ok()?.timestamp_millis(),
+        })
+    }
+
+    async fn ask(node: &Member) -> Option<Hearsay> {
+        let status = timeout(SOURCE_WITHIN, node.command("admin", doc! { "replSetGetStatus": 1 })).await;
+        Hearsay::of(&status.ok()?.ok()?)
+    }
+}
+
+/// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
+pub(crate) async fn record(ctx: &StreamContext) {
+    let asked = match timeout(SOURCE_WITHIN, ctx.source.foremost()).await {
+        found @ Ok(Ok(_)) => found,
+        _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
+    };
+    let Ok(Ok((node, hello))) = asked else { return };
+    let (now_ms, is_direct) = (ctx.host.clock.now_ms(), ctx.source.is_direct());
+    let hearsay = match is_direct && !hello.primary {
+        true => Hearsay::ask(&node).await,
+        false => None,
+    };
+    ctx.status.change(|state| {
+        state.source_ahead_ms = hello
+            .clock_ms
+            .map(|clock_ms| clock_ms - now_ms)
+            .or(state.source_ahead_ms);
+        // Without a primary, a secondary answers, which may be far behind. Then only a newer position counts as a sign of life.
+        if hello.primary || hearsay.is_some() || hello.newest > state.source_newest {
+            state.source_heard = Some(Instant::now());
+        }
+        state.source_newest = state
+            .source_newest
+            .max(hello.newest)
+            .max(hearsay.as_ref().map(|heard| heard.newest));
+        state.heard_committed = state.heard_committed.max(hearsay.map(|heard| heard.committed));
+        state.only_secondary = (is_direct && !hello.primary).then(|| node.address().to_owned());
+        if hello.primary && !is_direct {
+            state.members.clone_from(&hello.members);
+            state.members.sort();
+        }
+    });
+    if let Some(at) = hello.majority {
+        ctx.status.source_at(at);
+    }
+}
+
+/// Carries out an order to look.
+pub(crate) async fn look(ctx: &StreamContext, order: LookOrder) -> Looked {
+    let looking = async {
+        loop {
+            let at = confirmed(ctx).await;
+            if at.is_some_and(|at| at >= order.at_least) {
+                return at;
+            }
+            let written = match at {
+                Some(_) => write_noop(ctx, "latest").await.ok(),
+                None => None,
+            };
+            if written.is_some_and(|at| at >= order.at_least) {
+                return written;
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+    };
+    Looked {
+        number: order.number,
+        confirmed: timeout(LOOK_WITHIN, looking).await.ok().flatten(),
+    }
+}
+
+/// A position after which no write lies that was confirmed before this call.
+async fn confirmed(ctx: &StreamContext) -> Option<Ts> {
+    let (node, hello) = ctx.source.foremost().await.ok()?;
+    if hello.primary {
+        // A new primary knows the commit point only once a majority has an entry of its own term.
+        let term = hello.newest?.term;
+        return hello
+            .majority
+            .filter(|committed| committed.term == term)
+            .map(|committed| committed.ts);
+    }
+    let began_ms = Hearsay::ask(&node).await?.now_ms + LOOK_PAUSE.as_millis() as i64;
+    loop {
+        sleep(LOOK_PAUSE).await;
+        let heard = Hearsay::ask(&node).await?;
+        if heard.heard_ms > began_ms {
+            return Some(heard.newest.ts);
+        }
+    }
+}
+
+/// Writes a no-op entry at the primary, and returns its position once a majority has it.
+pub(crate) async fn write_noop(ctx: &StreamContext, purpose: &str) -> Result<Ts, SourceError> {
+    let command = doc! {
+        "appendOplogNote": 1, "data": { "headwater": purpose },
+        "writeConcern": { "w": "majority", "wtimeout": NOOP_WITHIN_MS },
+    };
+    let reply = ctx.source.primary().await?.0.command("admin", command).await?;
+    match reply.get("writeConcernError") {
+        // Without a majority the entry may be rolled back.
+        Some(error) => Err(SourceError::answer(error)),
+        None => reply
+            .get_timestamp("operationTime")
+            .map(Ts::from)
+            .map_err(SourceError::answer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{DateTime, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_secondary_tells_the_position_of_the_set_and_not_its_own() {
+        let at = |time| Optime::new(Ts::new(time, 1), 2);
+        let member = |state: i32, time| {
+            let position = doc! { "ts": Timestamp { time, increment: 1 }, "t": 2_i64 };
+            doc! { "state": state, "optime": position, "lastHeartbeat": DateTime::from_millis(5) }
+        };
+        let status = |members: Vec<Document>| doc! { "date": DateTime::from_millis(9), "writeMajorityCount": 2, "members": members };
+        let heard = Hearsay::of(&status(vec![
+            member(2, 10),
+            member(1, 90),
+            member(2, 80),
+            doc! { "state": 7 },
+        ]));
+        assert_eq!(
+            heard,
+            Some(Hearsay {
+                newest: at(90),
+                committed: at(80),
+                heard_ms: 5,
+                now_ms: 9
+            })
+        );
+        assert_eq!(Hearsay::of(&status(vec![member(2, 10), member(8, 0)])), None);
+    }
+}

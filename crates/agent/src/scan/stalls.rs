@@ -1,0 +1,58 @@
+//! What keeps an initial sync from making progress. A stall outlasts the stream that met it: opening another one cures nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_model::CollectionUuid;
+use headwater_protocol::agent::StreamFault;
+use parking_lot::Mutex;
+
+use crate::source::SourceError;
+
+/// A part of a collection; `None` for the steps before and after the parts.
+pub(crate) type Place = Option<(CollectionUuid, u32)>;
+
+/// The stalls of one initial sync. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stalls(Arc<Mutex<BTreeMap<Place, StreamFault>>>);
+
+impl Stalls {
+    pub fn record(&self, place: Place, fault: StreamFault) {
+        self.0.lock().insert(place, fault);
+    }
+
+    /// Records that a part has got further than ever, which also shows that the steps before the parts work.
+    pub fn progress(&self, place: Place) {
+        self.0
+            .lock()
+            .retain(|stalled, _| stalled.is_some() && *stalled != place);
+    }
+
+    /// Forgets all: the scan has ended, or another one begins.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    /// The stall to report; one that names a collection, if there is any.
+    pub fn first(&self) -> Option<StreamFault> {
+        self.0.lock().last_key_value().map(|(_, fault)| fault.clone())
+    }
+}
+
+/// The fault of a collection whose reads always end with this error.
+pub(super) fn fault(collection: &str, error: &SourceError) -> StreamFault {
+    let detail = format!("the initial sync makes no progress in {collection}: {error}");
+    let cure = match error {
+        _ if error.is_server_gone() => return StreamFault::Unreachable { detail },
+        _ if error.is_rejected() => "remove the query settings that reject it, with removeQuerySettings",
+        _ if error.is_overloaded() => "lower the load of the source, or raise its rate limit",
+        _ if error.is_place_lost() => {
+            "its documents go faster than they are read: raise --limit-rate, or enlarge it if it is capped"
+        }
+        _ => "look into the server's log, and run the command validate on this collection",
+    };
+    StreamFault::Refused {
+        detail,
+        cure: cure.to_owned(),
+    }
+}
