@@ -193,6 +193,10 @@ async fn indexes(database: &Database, collection: &str) -> Result<BTreeMap<Strin
         if let Ok(original) = spec.get_document_mut("originalSpec") {
             original.remove("hidden");
             original.remove("expireAfterSeconds");
+            // The index itself always has it; the copy only if the command named it.
+            original.remove("2dsphereIndexVersion");
+            // mongorestore sends the options of an index in any order.
+            *original = fields(original.clone()).into_iter().collect();
         }
         let name = match spec.get("name").context("an index without a name")? {
             Bson::String(name) => name.clone(),

@@ -362,7 +362,10 @@ async fn through_an_archive(env: &TestEnvironment, headwater: &Headwater, at: &s
         let ended = headwater
             .run(["restore", "default", "--at", at].into_iter().chain(to))
             .await?;
-        ensure!(ended.code == 0, "{to:?}: {}", ended.stderr);
+        ensure!(
+            ended.code == 12 && ended.stderr.contains("odd view: a dump cannot express"),
+            "{to:?}: {ended:?}"
+        );
     }
     let databases = std::fs::read_dir(&dir)?.count();
     ensure!(databases >= 5, "{databases} databases in the directory");

@@ -1,5 +1,6 @@
 //! A protected source, and the steps that the tests share.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -63,6 +64,23 @@ impl Case {
         let root = doc! { "createUser": "root", "pwd": "x", "roles": ["root"] };
         run(target.client(), "admin", root).await?;
         let client = Client::with_uri_str(login(&target, "admin", "root")).await?;
+        Ok((target, client))
+    }
+
+    /// The same as a replica set, for what a standalone server does not support.
+    pub async fn guarded_set(&self) -> Result<(ReplicaSet, Client)> {
+        let mut target = self.target().await?;
+        let root = doc! { "createUser": "root", "pwd": "x", "roles": ["root"] };
+        run(target.client(), "admin", root).await?;
+        let key = self.path("members.key")?;
+        std::fs::write(&key, "abcdefgh")?;
+        std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))?;
+        let member = target.member_mut(0);
+        member.stop().await?;
+        member.spec_mut().arguments.push(format!("--keyFile={key}"));
+        member.start_again().await?;
+        wait_for_role(member, Role::Primary).await?;
+        let client = Client::with_uri_str(login(member, "admin", "root")).await?;
         Ok((target, client))
     }
 

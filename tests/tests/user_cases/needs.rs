@@ -47,7 +47,7 @@ async fn an_encrypted_collection_brings_its_state_collections_also_under_a_new_n
         "{listed}"
     );
     // The server lets only some users rename an encrypted collection.
-    let (target, root) = case.guarded_target().await?;
+    let (target, root) = case.guarded_set().await?;
     run(
         &root,
         "shop",
@@ -62,7 +62,7 @@ async fn an_encrypted_collection_brings_its_state_collections_also_under_a_new_n
         let ended = case
             .restore(&[
                 "--to-uri",
-                &login(&target, db, user),
+                &login(target.member(0), db, user),
                 "--ns-include",
                 "shop.patients",
                 "--drop",

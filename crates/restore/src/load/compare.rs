@@ -21,6 +21,14 @@ const IGNORED: [&str; 12] = [
 ];
 /// Fields that every server fills in by itself if they are missing.
 const FILLED_IN: [&str; 4] = ["v", "2dsphereIndexVersion", "textIndexVersion", "recordIdsReplicated"];
+/// The options of one type of index. Servers accept them for other types, where they mean nothing, and may not list them.
+const OF_TYPES: [(&str, &[&str]); 3] = [
+    ("2d", &["bits", "min", "max"]),
+    ("2dsphere", &["coarsestIndexedLevel", "finestIndexedLevel"]),
+    ("text", &["weights", "default_language", "language_override"]),
+];
+/// Fields within options that are fitted to the target: the version of a collation, and a promise about buckets.
+const FITTED: [&str; 2] = ["version", "fixedBucketing"];
 /// Documents of options, to which a newer server adds defaults. In all others every field and their order count.
 const OF_OPTIONS: [&str; 6] = [
     "timeseries",
@@ -46,7 +54,7 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
     let names = stored
         .keys()
         .chain(found.keys().filter(|name| !stored.contains_key(name)));
-    for name in names.filter(|name| !IGNORED.contains(&name.as_str())) {
+    for name in names.filter(|name| !IGNORED.contains(&name.as_str()) && !is_of_other_type(name, stored)) {
         let [wanted, there] = [stored, found].map(|side| side.get(name).filter(|value| !is_default(name, value)));
         match (wanted, there) {
             (Some(wanted), Some(there)) if is_kept(name, wanted, there) => {}
@@ -56,6 +64,16 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
         }
     }
     differences
+}
+
+/// Whether `definition` is an index, and this an option of another type of index.
+fn is_of_other_type(name: &str, definition: &Document) -> bool {
+    let kind = OF_TYPES.iter().find(|(_, options)| options.contains(&name));
+    let lacks = |(key, (kind, _)): (&Document, &(&str, _))| {
+        let mut kinds = key.values().filter_map(Bson::as_str);
+        !kinds.any(|own| own.trim_end_matches("_bucket") == *kind)
+    };
+    definition.get_document("key").ok().zip(kind).is_some_and(lacks)
 }
 
 /// Whether an option means the same as its absence.
@@ -86,12 +104,12 @@ fn is_kept(name: &str, wanted: &Bson, found: &Bson) -> bool {
     }
 }
 
-/// Compares values; numbers by their value. `of_options` permits further fields, and another version of a collation.
+/// Compares values; numbers by their value. `of_options` permits further fields, and those that are fitted.
 fn is_same(wanted: &Bson, found: &Bson, of_options: bool) -> bool {
     match (wanted, found) {
-        (Bson::Document(wanted), Bson::Document(found)) if of_options => wanted
-            .iter()
-            .all(|(name, value)| name == "version" || found.get(name).is_some_and(|there| is_same(value, there, true))),
+        (Bson::Document(wanted), Bson::Document(found)) if of_options => wanted.iter().all(|(name, value)| {
+            FITTED.contains(&name.as_str()) || found.get(name).is_some_and(|there| is_same(value, there, true))
+        }),
         (Bson::Document(wanted), Bson::Document(found)) => {
             let mut pairs = wanted.iter().zip(found);
             wanted.len() == found.len() && pairs.all(|((a, value), (b, there))| a == b && is_same(value, there, false))
@@ -164,5 +182,14 @@ mod tests {
                 "{stored}"
             );
         }
+    }
+
+    #[test]
+    fn an_option_counts_only_for_its_type_of_index() {
+        let changed = |kind: Bson| {
+            let key = doc! { "place": kind };
+            differences(&doc! { "key": key.clone(), "bits": 12 }, &doc! { "key": key }).changed
+        };
+        assert_eq!((changed(1.into()).len(), changed("2d".into()).len()), (0, 1));
     }
 }
