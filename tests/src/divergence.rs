@@ -8,7 +8,6 @@ use headwater_model::Ts;
 use mongodb::Database;
 use serde_json::Value;
 
-use crate::mongod::Mongod;
 use crate::verification::{compare, position};
 use crate::{Cluster, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 
@@ -68,7 +67,12 @@ pub async fn fill(source: &ReplicaSet) -> Result<()> {
 }
 
 /// Runs a member without its replica set, so that no oplog entry is written for what `change` does.
-pub async fn alone(member: &mut Mongod, change: impl AsyncFnOnce(Database) -> Result<()>) -> Result<()> {
+pub async fn alone(
+    set: &mut ReplicaSet,
+    member: usize,
+    change: impl AsyncFnOnce(Database) -> Result<()>,
+) -> Result<()> {
+    let member = set.member_mut(member);
     member.stop().await?;
     let spec = member.spec().clone();
     member.spec_mut().replica_set = None;
@@ -77,7 +81,8 @@ pub async fn alone(member: &mut Mongod, change: impl AsyncFnOnce(Database) -> Re
     change(member.client().database(DB)).await?;
     member.stop().await?;
     *member.spec_mut() = spec;
-    member.start_again().await
+    member.start_again().await?;
+    set.reconnect().await
 }
 
 /// Changes 93 documents and 7 definitions.
@@ -179,7 +184,7 @@ pub async fn diverged(env: &TestEnvironment, source: &mut ReplicaSet, uri: &str)
     caught_up(&headwater, source).await?;
     let view = finds_nothing(&headwater, &format!("default/{}", source.name())).await?;
     ensure!(view["documents"].as_u64() > Some(4400), "{view:#}");
-    alone(source.member_mut(0), diverge).await?;
+    alone(source, 0, diverge).await?;
     caught_up(&headwater, source).await?;
     Ok(headwater)
 }

@@ -124,7 +124,7 @@ async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
         Ok(orders.find_one(doc! {}).read_concern(ReadConcern::majority()).await?)
     })
     .await?;
-    alone(source.member_mut(damaged), async |db| {
+    alone(&mut source, damaged, async |db| {
         let deleted = db.collection::<Document>("orders").delete_one(doc! {}).await?;
         ensure!(deleted.deleted_count == 1);
         Ok(())

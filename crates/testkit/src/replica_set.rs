@@ -201,6 +201,12 @@ impl ReplicaSet {
         self.primary().await
     }
 
+    /// Replaces the client. A driver forgets a member for good once it has seen it run without the set.
+    pub async fn reconnect(&mut self) -> Result<()> {
+        self.client = Client::with_uri_str(self.uri()).await?;
+        Ok(())
+    }
+
     /// Shuts a member down cleanly, restarts it, and waits for a primary.
     pub async fn restart_member(&mut self, number: usize) -> Result<()> {
         self.members[number].stop().await?;
