@@ -196,8 +196,11 @@ async fn indexes(database: &Database, collection: &str) -> Result<BTreeMap<Strin
             // The index itself always has it; the copy only if the command named it.
             original.remove("2dsphereIndexVersion");
             // mongorestore sends the options of an index in any order.
+            sort_option(original, "collation");
             *original = fields(original.clone()).into_iter().collect();
         }
+        // The order of a projection means nothing, and mongorestore does not keep it.
+        sort_option(&mut spec, "wildcardProjection");
         let name = match spec.get("name").context("an index without a name")? {
             Bson::String(name) => name.clone(),
             // A name may be invalid UTF-8.
@@ -206,6 +209,12 @@ async fn indexes(database: &Database, collection: &str) -> Result<BTreeMap<Strin
         finished.insert(name, fields(spec));
     }
     Ok(finished)
+}
+
+fn sort_option(index: &mut Document, name: &str) {
+    if let Ok(option) = index.get_document_mut(name) {
+        *option = fields(option.clone()).into_iter().collect();
+    }
 }
 
 /// Fields sorted by name, with all integers as the same type.

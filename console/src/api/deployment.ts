@@ -42,7 +42,7 @@ export function deploymentApi(name: string) {
     changeSource: (body: ChangeSource) => answerOf(POST(`${BASE}/source`, { params, body })),
     timeline: () => answerOf(GET(`${BASE}/timeline`, { params })),
 
-    takeSnapshot: () => POST(`${BASE}/snapshots`, { params }),
+    takeSnapshot: () => answerOf(POST(`${BASE}/snapshots`, { params })),
     changeSnapshot: (id: string, body: SnapshotChange) =>
       POST(`${BASE}/snapshots/{id}`, { params: { path: { name, id } }, body }),
     deleteSnapshot: (id: string, force: boolean) =>
@@ -52,7 +52,7 @@ export function deploymentApi(name: string) {
     setSchedule: (body: ScheduleChange) => POST(`${BASE}/schedule`, { params, body }),
 
     holds: () => answerOf(GET(`${BASE}/holds`, { params })),
-    placeHold: (body: HoldRequest) => POST(`${BASE}/holds`, { params, body }),
+    placeHold: (body: HoldRequest) => answerOf(POST(`${BASE}/holds`, { params, body })),
     releaseHold: (number: number) => DELETE(`${BASE}/holds/{number}`, { params: { path: { name, number } } }),
     expectPurges: (patterns: string[]) => POST(`${BASE}/purges`, { params, body: { patterns } }),
 

@@ -33,10 +33,6 @@ pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
                 None => seen.remove(option),
             };
         }
-        // mongorestore takes a missing version for 1, which a series rejects.
-        if let Some(version) = index.get("2dsphereIndexVersion") {
-            seen.insert("2dsphereIndexVersion", version);
-        }
         return Some(seen);
     }
     let meta_field = buckets.get_document("timeseries").ok()?.get_str("metaField").ok();

@@ -218,6 +218,7 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
         let kills = round % 2 == 0;
         if kills {
             let before = disturb(&target, after, doc! { "blockConnection": true, "blockTimeMS": 500 }).await?;
+            #[expect(clippy::disallowed_methods, reason = "the command runs beside the test")]
             let follower = tokio::spawn(Headwater::end(case.headwater.command(restore)));
             let wait = doc! { "waitForFailPoint": "failCommand", "timesEntered": before + 1, "maxTimeMS": 120_000 };
             run(target.client(), "admin", wait).await?;

@@ -21,7 +21,7 @@ pub fn metadata(item: &Item) -> String {
             let indexes = buckets
                 .indexes
                 .iter()
-                .filter_map(|i| timeseries::seen_index(&buckets.options, i))
+                .filter_map(|index| index_of_series(&buckets.options, index))
                 .collect();
             (timeseries::seen_options(&buckets.options), indexes)
         }
@@ -43,6 +43,15 @@ pub fn metadata(item: &Item) -> String {
     json::text(&mut out, &item.to.coll);
     out.push_str(&format!(",\"type\":\"{}\"}}", EntryType::of(item).text()));
     out
+}
+
+fn index_of_series(buckets: &Document, index: &Document) -> Option<Document> {
+    let mut seen = timeseries::seen_index(buckets, index)?;
+    // mongorestore takes a missing version for 1, which a series rejects.
+    if let Some(version) = index.get("2dsphereIndexVersion") {
+        seen.insert("2dsphereIndexVersion", version);
+    }
+    Some(seen)
 }
 
 #[cfg(test)]

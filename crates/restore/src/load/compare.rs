@@ -68,12 +68,15 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
 
 /// Whether `definition` is an index, and this an option of another type of index.
 fn is_of_other_type(name: &str, definition: &Document) -> bool {
-    let kind = OF_TYPES.iter().find(|(_, options)| options.contains(&name));
-    let lacks = |(key, (kind, _)): (&Document, &(&str, _))| {
-        let mut kinds = key.values().filter_map(Bson::as_str);
-        !kinds.any(|own| own.trim_end_matches("_bucket") == *kind)
+    let Some((kind, _)) = OF_TYPES.iter().find(|(_, options)| options.contains(&name)) else {
+        return false;
     };
-    definition.get_document("key").ok().zip(kind).is_some_and(lacks)
+    // A key with a name that is not UTF-8 is no document here, and shows no type.
+    let kinds = definition.get_document("key").into_iter().flat_map(Document::values);
+    definition.contains_key("key")
+        && !kinds
+            .filter_map(Bson::as_str)
+            .any(|own| own.trim_end_matches("_bucket") == *kind)
 }
 
 /// Whether an option means the same as its absence.

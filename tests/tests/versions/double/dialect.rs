@@ -52,6 +52,9 @@ impl Dialect {
             self.constrained.insert(namespace.clone());
             command.insert("validationLevel", "strict");
         }
+        if name == "renameCollection" && self.constrained.remove(text(asked, name)) {
+            self.constrained.insert(text(asked, "to").to_owned());
+        }
         self.series.request(&mut command)?;
         let is_enforced = text(&command, name).starts_with(BUCKETS) || self.constrained.contains(&namespace);
         if is_enforced && asked.get_bool("bypassDocumentValidation").unwrap_or(false) {

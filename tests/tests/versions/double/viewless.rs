@@ -40,6 +40,20 @@ impl Viewless {
                 },
             );
         }
+        // A series is listed by its own name, and the real server has its definition under that of the buckets.
+        if name == "listCollections"
+            && let Ok(filter) = command.get_document_mut("filter")
+            && let Ok(names) = filter
+                .get_document_mut("name")
+                .and_then(|name| name.get_array_mut("$in"))
+        {
+            let series = names
+                .iter()
+                .filter_map(Bson::as_str)
+                .filter(|name| self.0.contains_key(*name));
+            let buckets: Vec<Bson> = series.map(|name| format!("{BUCKETS}{name}").into()).collect();
+            names.extend(buckets);
+        }
         let prefix = if command.remove("rawData").is_some() {
             BUCKETS
         } else {
