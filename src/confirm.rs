@@ -2,8 +2,8 @@
 
 use std::io::{BufRead, IsTerminal, Write};
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 
 /// Asks the user to type the name, unless `yes`. `about` is the sentence that says what will happen.
 pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {

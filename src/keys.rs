@@ -3,15 +3,14 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_host::real::read_text;
 use headwater_model::limits::KEY_MAX_BYTES;
 use headwater_model::written;
 use headwater_protocol::access;
 use rand::RngCore;
 use rand::rngs::OsRng;
-
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 
 /// Random bytes of a cluster's key, which is written in hexadecimal digits.
 const KEY_BYTES: usize = 32;

@@ -5,12 +5,14 @@
 
 use std::path::{Path, PathBuf};
 
+use headwater_client::ca_certificates;
+use headwater_client::client::Access;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_model::written;
 use serde::{Deserialize, Serialize};
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
-use crate::{ca_certificates, keys};
+use crate::keys;
 
 /// What a quickstart writes for other commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,17 +21,6 @@ pub struct Local {
     pub url: String,
     /// The file with its administrator's key.
     pub key_file: PathBuf,
-}
-
-/// How to reach a service.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Access {
-    /// Addresses, tried in turn.
-    pub services: Vec<String>,
-    /// The API key.
-    pub key: String,
-    /// CA certificates, PEM, for a service with `https`; `None` for those of the system.
-    pub ca_pem: Option<Vec<u8>>,
 }
 
 /// The path of `local.json`; `None` without a home directory.

@@ -29,7 +29,7 @@ pub fn start(format: LogFormat, quiet: bool) {
     let wished = std::env::var("HEADWATER_LOG").unwrap_or_default();
     let filter = match written::value(&wished) {
         "" => EnvFilter::new(default),
-        wished => EnvFilter::try_new(wished).unwrap_or_else(|_| EnvFilter::new(default)),
+        wished => EnvFilter::try_new(with_parts(wished)).unwrap_or_else(|_| EnvFilter::new(default)),
     };
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -46,4 +46,23 @@ pub fn start(format: LogFormat, quiet: bool) {
 
 fn colours() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// A directive for `headwater_actors` also applies to the crates that were a part of it up to release 0.2.0.
+fn with_parts(filter: &str) -> String {
+    const WHOLE: &str = "headwater_actors";
+    let of_whole = filter
+        .split(',')
+        .filter_map(|directive| directive.trim().strip_prefix(WHOLE));
+    let parts = of_whole.map(|rest| format!("headwater_api{rest},headwater_backup{rest},"));
+    parts.collect::<String>() + filter
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_former_name_of_the_engine_still_selects_its_log() {
+        let wanted = "headwater_api=debug,headwater_backup=debug,info,headwater_actors=debug";
+        assert_eq!(super::with_parts("info,headwater_actors=debug"), wanted);
+    }
 }

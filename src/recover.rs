@@ -4,10 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_actors::recovery::{
+use headwater_backup::recovery::{
     EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
     detect_running_cluster, plan_recovery, scan_store,
 };
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_cluster::Control;
 use headwater_config::Settings;
 use headwater_host::Host;
@@ -16,8 +18,6 @@ use headwater_store::backend::open::{self, Access, Opened};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::master_keys;
 use crate::node::{advertised, control_folder, open_disk, places};
 

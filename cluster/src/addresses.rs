@@ -3,9 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use headwater_host::Transport;
 use parking_lot::Mutex;
 
 use crate::control::Control;
+
+/// A transport that finds its peers by their addresses.
+pub trait Network: Transport {
+    /// The addresses of the other nodes.
+    fn addresses(&self) -> &Addresses;
+
+    /// Says which node of which cluster the caller is, once it has joined.
+    fn at_home(&self, cluster: &str, node: u64);
+}
 
 /// Addresses by node number. Clones share the same map.
 #[derive(Clone, Debug, Default)]
@@ -22,24 +32,18 @@ impl Addresses {
         self.lock().extend(addresses);
     }
 
-    /// Follows the addresses in the control state. Until it has any, those of the Raft membership are used. The address
-    /// of a removed node stays known until another node has it. Ends when the control ends.
-    pub async fn follow(self, control: Control) {
-        let mut changes = control.watch();
-        loop {
-            let state = changes.borrow_and_update().clone();
-            let nodes = state.nodes.iter().map(|(id, node)| (id.0, node.address.clone()));
-            let nodes: BTreeMap<u64, String> = nodes.filter(|(_, address)| !address.is_empty()).collect();
-            match nodes.is_empty() {
-                true => self.know(control.members().into_iter().map(|(id, address)| (id.0, address))),
-                false => {
-                    let mut known = self.lock();
-                    known.retain(|_, address| nodes.values().all(|present| present != address));
-                    known.extend(nodes);
-                }
-            }
-            if changes.changed().await.is_err() {
-                return;
+    /// Takes over the addresses in the control state. Until it has any, those of the Raft membership are used. The address
+    /// of a removed node stays known until another node has it.
+    pub fn follow(&self, control: &Control) {
+        let state = control.state();
+        let nodes = state.nodes.iter().map(|(id, node)| (id.0, node.address.clone()));
+        let nodes: BTreeMap<u64, String> = nodes.filter(|(_, address)| !address.is_empty()).collect();
+        match nodes.is_empty() {
+            true => self.know(control.members().into_iter().map(|(id, address)| (id.0, address))),
+            false => {
+                let mut known = self.lock();
+                known.retain(|_, address| nodes.values().all(|present| present != address));
+                known.extend(nodes);
             }
         }
     }

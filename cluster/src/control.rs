@@ -174,6 +174,23 @@ impl Control {
         leads(&self.metrics) && !self.is_partitioned()
     }
 
+    /// The term in which this node leads; `None` if it does not.
+    pub fn led_term(&self) -> Option<u64> {
+        self.is_leader().then(|| self.figures().term)
+    }
+
+    /// Waits until [`Control::led_term`] is no longer `known`, and returns it. Fails once Raft has ended.
+    pub async fn led_term_after(&self, known: Option<u64>) -> Result<Option<u64>, watch::error::RecvError> {
+        let mut metrics = self.metrics.clone();
+        loop {
+            metrics.mark_unchanged();
+            match self.led_term() {
+                term if term != known => return Ok(term),
+                _ => metrics.changed().await?,
+            }
+        }
+    }
+
     /// Whether this member leads, but has had no answer from a majority for so long that it can commit nothing.
     fn is_partitioned(&self) -> bool {
         leader_without_quorum(&self.metrics, PARTITIONED_MS)
@@ -246,8 +263,15 @@ impl Control {
 
     /// Hands the leadership over like [`Control::disable_elections`], but this member stays, and may be elected again.
     pub async fn step_down(&self) {
+        /// The caller may be stopped as soon as this node no longer leads, and elections must not stay off then.
+        struct Enable<'a>(&'a Members);
+        impl Drop for Enable<'_> {
+            fn drop(&mut self) {
+                self.0.enable_elections();
+            }
+        }
+        let _afterwards = Enable(&self.members);
         self.members.disable_elections().await;
-        self.members.enable_elections();
     }
 
     /// Stands for election without waiting for the election timeout, because the leader has ended. The `supporters` have

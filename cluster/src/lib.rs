@@ -32,7 +32,7 @@ pub mod state;
 mod text;
 pub mod times;
 
-pub use addresses::Addresses;
+pub use addresses::{Addresses, Network};
 pub use apply::apply;
 pub use command::Command;
 pub use control::{Control, RaftFigures};

@@ -52,6 +52,29 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
         self.get_mut(key).expect("the key was just inserted")
     }
 
+    /// The keys whose entries differ between two copies. Entries that they share are not compared.
+    pub fn differing<'a>(&'a self, other: &'a Self) -> Vec<&'a K>
+    where
+        V: PartialEq,
+    {
+        let mut keys = Vec::new();
+        if self.0.ptr_eq(&other.0) {
+            return keys;
+        }
+        let mut theirs = other.iter().peekable();
+        for (key, ours) in self {
+            while let Some((gone, _)) = theirs.next_if(|(their, _)| !std::ptr::eq(*their, key) && *their < key) {
+                keys.push(gone);
+            }
+            let same = theirs.next_if(|(their, _)| std::ptr::eq(*their, key) || *their == key);
+            if same.is_none_or(|(_, value)| !std::ptr::eq(value, ours) && value != ours) {
+                keys.push(key);
+            }
+        }
+        keys.extend(theirs.map(|(key, _)| key));
+        keys
+    }
+
     /// Removes all entries but those to keep.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
         let before = self.clone();
@@ -117,6 +140,11 @@ mod tests {
         map.retain(|key, _| *key != 3);
         assert!(std::ptr::eq(&map[&1], &copy[&1]));
         assert_eq!(format!("{copy:?}"), "{1: 1, 2: 2, 3: 3}");
+        map.get_or_default(&1);
+        assert_eq!(
+            (map.differing(&copy), copy.differing(&map)),
+            (vec![&2, &3, &4], vec![&2, &3, &4])
+        );
         let bytes = rmp_serde::to_vec(&BTreeMap::from([(1, 1), (2, 7), (4, 5)])).unwrap();
         assert_eq!(rmp_serde::to_vec(&map).unwrap(), bytes);
         assert_eq!(rmp_serde::from_slice(&bytes).ok(), Some(map));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 use rand::{Rng, RngCore};
 
 use crate::mongo::{Shared, set};
@@ -16,7 +17,7 @@ use crate::{members, names, settings, user_actions};
 /// Starts a task for every kind of fault that the draw contains.
 pub fn start_faults(world: &std::rc::Rc<World>) {
     let chaos = world.parts.draw.chaos;
-    let kinds: [(&'static str, Option<u64>); 20] = [
+    let kinds: [(&'static str, Option<u64>); 22] = [
         ("kill daemon", chaos.kill_daemon),
         ("kill all", chaos.kill_all),
         ("kill agent", chaos.kill_agent),
@@ -37,11 +38,13 @@ pub fn start_faults(world: &std::rc::Rc<World>) {
         ("rot disk", chaos.rot_disk),
         ("full disk", chaos.full_disk),
         ("settings", chaos.settings),
+        ("panic", chaos.panic),
+        ("lost messages", chaos.lost_messages),
     ];
     for (kind, every) in kinds {
         let Some(every) = every else { continue };
         let world = world.clone();
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             let mut rng = world.parts.rng(kind);
             loop {
                 let pause = rng.gen_range(1..=2 * every * 1000);
@@ -170,8 +173,35 @@ async fn inject(world: &World, kind: &'static str, rng: &mut StdRng) {
         "remove" => members::remove(world, rng).await,
         "rot disk" => members::rot(world, rng).await,
         "settings" => settings::change(world, rng).await,
+        "panic" | "lost messages" => disturb_actors(world, kind, rng).await,
         "resync" => user_actions::random_admin_action(world, rng).await,
         _ => user_actions::some(world, rng).await,
+    }
+}
+
+/// Lets one type of actor of a daemon panic, or loses messages to its actors.
+async fn disturb_actors(world: &World, kind: &str, rng: &mut StdRng) {
+    let daemon = &world.daemons[rng.gen_range(0..world.daemons.len())];
+    let Some(faults) = daemon
+        .borrow()
+        .process
+        .as_ref()
+        .map(|process| process.actor_faults.clone())
+    else {
+        return;
+    };
+    if kind == "panic" {
+        let chosen = faults.lock().seen.iter().copied().choose(rng);
+        // Five in a row end the process, if the actor serves the whole node.
+        let times = if rng.gen_bool(0.1) { 5 } else { 1 };
+        faults.lock().panics = chosen.map(|actor| (actor, rng.gen_range(0..4), times));
+        // An idle actor runs every ten seconds.
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        faults.lock().panics = None;
+    } else {
+        faults.lock().lost = [50, 300, 1000][rng.gen_range(0..3)];
+        tokio::time::sleep(span(rng, 20_000)).await;
+        faults.lock().lost = 0;
     }
 }
 

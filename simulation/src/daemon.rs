@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_actors::enrol::{self, JoinOptions, NodeIdentity};
-use headwater_actors::{Backup, Eras, GroomRules, NodeContext, Outlines, Tuning};
-use headwater_cluster::{Addresses, Control, NodeId, Program, Settings};
+use headwater_api::{Api, Environment, StartOptions};
+use headwater_backup::base::settings::{GroomRules, Tuning};
+use headwater_cluster::{Addresses, Control, Program};
+use headwater_config::{Settings, Sources};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::{ExitReason, Host, Kv};
 use headwater_model::{BackupState, KeyRole};
 use headwater_protocol::admin::Status;
-use headwater_protocol::internal::{ClusterKey, STRANGERS};
+use headwater_protocol::internal::ClusterKey;
+use headwater_store::backend::open::{Opened, StoreUris};
 use headwater_store::objects::Objects;
 use headwater_store::oplog_store::MergeSettings;
 use headwater_store::pack::groom::Thresholds;
@@ -22,7 +24,7 @@ use crate::mutants::{self, Mutant};
 use crate::names::{AGENT_KEY, DAEMONS, USER_KEY};
 use crate::network::Peer;
 use crate::oracle::raft::Owner;
-use crate::oracle::{Oracle, level, own_disk};
+use crate::oracle::{Oracle, Violation, level, own_disk};
 use crate::parts::Parts;
 use crate::process::KillSwitch;
 use crate::scenario::TuningDraw;
@@ -66,105 +68,65 @@ impl Run {
             self.seed,
         ));
         let objects: Arc<dyn Objects> = self.parts.oracle.store().door(life.clone(), self.process);
-        let addresses = Addresses::default();
         let wire = DaemonWire {
             from: self.name,
             socket: self.parts.network.socket(),
             life: life.clone(),
-            addresses: addresses.clone(),
+            addresses: Addresses::default(),
             key: ClusterKey::new("key of every daemon"),
             home: Arc::default(),
             host: host.clone(),
             old: self.old.then(|| self.parts.oracle.readable()),
         };
-        let program = match self.old && !mutants::is(Mutant::LevelRaisedEarly) {
-            true => Program::FIRST,
-            false => Program::OWN,
+        let settings = self.settings()?;
+        let env = Environment {
+            host: host.clone(),
+            disk: kv,
+            stores: Opened {
+                stores: vec![(settings.store.clone(), objects.clone())],
+                objects,
+                backing_sets: Vec::new(),
+                without_conditions: Vec::new(),
+            },
+            places: StoreUris::one(settings.store.clone()),
+            network: Arc::new(wire.clone()),
+            tls: None,
+            scratch: None,
         };
-        let options = JoinOptions {
+        let options = StartOptions {
             address: self.name.to_owned(),
-            ask: self.strangers(&addresses),
-            program,
+            bootstrap: self.is_bootstrapped(),
+            keys: [
+                (KeyRole::Admin, USER_KEY.to_owned()),
+                (KeyRole::Agent, AGENT_KEY.to_owned()),
+            ],
+            log_entries: Some(self.tuning.images),
         };
-        let enrolled = enrol::join(host, &kv, &*objects, &options, &wire, &addresses).await;
-        let NodeIdentity { identity, node, voters } = enrolled.map_err(|e| e.to_string())?;
-        let claimed = enrol::claim_separate_stores(&kv, &*objects, [], &identity).await;
-        claimed.map_err(|e| e.to_string())?;
-        // This cannot fail: a process starts its daemon once.
-        let _ = wire.home.set((identity.cluster.clone(), node.0));
-        let settings = Settings {
-            entries_between_images: self.tuning.images.0,
-            entries_kept: self.tuning.images.1,
-            ..Settings::among(voters, Arc::new(wire.clone()))
-        };
-        let control = Control::start(host, kv, node, settings);
-        let control = control.await.map_err(|e| e.to_string())?;
+        let daemon = headwater_api::start(env, &settings, options, |tuning| self.tuned(tuning)).await;
+        let daemon = daemon.map_err(|error| error.to_string())?;
         if let Some(key) = self.rotten.as_ref().filter(|_| life.is_alive()) {
             let daemon = self.name;
             let key = key.escape_ascii().to_string();
             self.parts.oracle.report(own_disk::Trusted { daemon, key });
         }
-        tokio::task::spawn_local(addresses.follow(control.clone()));
-        self.watch(&control, life);
-        let ground = NodeContext {
-            host: host.clone(),
-            control,
-            objects,
-            node,
-            outlines: Outlines::default(),
-            eras: Eras::default(),
-            readers: Default::default(),
-            tuning: Tuning {
-                memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
-                    true => 1 << 40,
-                    false => self.tuning.memtable_bytes,
-                },
-                recovery_image_seconds: self.tuning.recovery_image_seconds,
-                maintenance_seconds: self.tuning.tend_seconds,
-                merge: MergeSettings {
-                    segment_bytes: 200_000,
-                    min_slices: self.tuning.merge_slices,
-                    keep_slices: 8,
-                    keys_of: None,
-                },
-                groom: GroomRules {
-                    thresholds: Thresholds {
-                        dead_min_bytes: 1,
-                        ..Thresholds::default()
-                    },
-                    count_max_age_ms: 60_000,
-                    rest_ms: self.tuning.tend_seconds as i64 * 1000,
-                },
-                // A repair would hide a head that is wrong from the oracles. The divergence drill requests comparisons.
-                comparison_interval_s: 0,
-                definitions_interval: Duration::ZERO,
-                scratch: None,
-                threads: 0,
-                cluster: identity.cluster.clone(),
-                address: Some(options.address),
-                seeds: options.ask,
-                program,
-                ..Tuning::default()
-            },
-        };
-        let started = Backup::start(ground).await.map_err(|refusal| refusal.message)?;
+        self.watch(&daemon.control, life);
+        let started = daemon.api.clone();
         let watched = (
             started.clone(),
             life.clone(),
             self.parts.oracle.clone(),
             (self.process, draw.daemons > 1),
         );
-        tokio::task::spawn_local(watch_status(watched));
+        crate::process::spawn(watch_status(watched));
         if draw.metrics {
             let (oracle, budget) = (self.parts.oracle.clone(), self.tuning.memtable_bytes);
-            tokio::task::spawn_local(watch_metrics(started.clone(), life.clone(), oracle, budget));
+            crate::process::spawn(watch_metrics(started.clone(), life.clone(), oracle, budget));
         }
-        tokio::task::spawn_local(admit(started.clone()));
         let others = headwater_service::PeerEndpoint {
             key: wire.key.clone(),
-            cluster: identity.cluster,
-            node: node.0,
-            server: started.server(),
+            cluster: daemon.cluster.clone(),
+            node: daemon.control.node().0,
+            server: daemon.server.clone(),
         };
         let wiring = headwater_service::wiring(started, others);
         let door = SimulatedServer::new(wiring, self.parts.oracle.clone(), life.clone()).await;
@@ -177,19 +139,58 @@ impl Run {
         std::future::pending().await
     }
 
-    /// The nodes that it asks to join the cluster, under placeholder numbers that no real node has.
-    fn strangers(&self, addresses: &Addresses) -> Vec<NodeId> {
-        if self.founder {
-            return Vec::new();
+    /// Whether all daemons have the same list of nodes and `--bootstrap`, as in Kubernetes: in half of the seeds.
+    fn is_bootstrapped(&self) -> bool {
+        self.parts.draw.daemons > 1 && self.parts.draw.seed % 4 < 2
+    }
+
+    /// The default settings, with the nodes to join.
+    fn settings(&self) -> Result<Settings, String> {
+        let sources = Sources {
+            flags: Vec::new(),
+            env: &|_| None,
+            file: None,
+        };
+        let all = DAEMONS.iter().take(self.parts.draw.daemons);
+        let listed = all.filter(|name| self.is_bootstrapped() || !self.founder && **name != self.name);
+        Ok(Settings {
+            join: listed.map(|name| (*name).to_owned()).collect(),
+            ..Settings::resolve(&sources).map_err(|error| error.to_string())?
+        })
+    }
+
+    /// Small budgets and short intervals, so that a few minutes have every kind of work.
+    fn tuned(&self, tuning: Tuning) -> Tuning {
+        Tuning {
+            memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
+                true => 1 << 40,
+                false => self.tuning.memtable_bytes,
+            },
+            recovery_image_seconds: self.tuning.recovery_image_seconds,
+            maintenance_seconds: self.tuning.tend_seconds,
+            merge: MergeSettings {
+                segment_bytes: 200_000,
+                min_slices: self.tuning.merge_slices,
+                keep_slices: 8,
+                keys_of: None,
+            },
+            groom: GroomRules {
+                thresholds: Thresholds {
+                    dead_min_bytes: 1,
+                    ..Thresholds::default()
+                },
+                count_max_age_ms: 60_000,
+                rest_ms: self.tuning.tend_seconds as i64 * 1000,
+            },
+            // A repair would hide a head that is wrong from the oracles. The divergence drill requests comparisons.
+            comparison_interval_s: 0,
+            definitions_interval: Duration::ZERO,
+            program: match self.old && !mutants::is(Mutant::LevelRaisedEarly) {
+                true => Program::FIRST,
+                false => Program::OWN,
+            },
+            ..tuning
         }
-        let others = DAEMONS
-            .iter()
-            .take(self.parts.draw.daemons)
-            .filter(|name| **name != self.name);
-        let others: Vec<(u64, String)> = (STRANGERS..).zip(others.map(|name| (*name).to_owned())).collect();
-        let ids = others.iter().map(|(id, _)| NodeId(*id)).collect();
-        addresses.know(others);
-        ids
     }
 
     /// Shows every new control state to the oracle.
@@ -199,7 +200,7 @@ impl Run {
         // so each of its processes is judged by itself.
         let id = if self.parts.draw.daemons == 1 { 0 } else { self.process };
         let (mut states, control) = (control.watch(), control.clone());
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             loop {
                 let state = states.borrow_and_update().clone();
                 if life.is_alive() {
@@ -214,23 +215,17 @@ impl Run {
     }
 }
 
-/// Registers the API keys, which works as soon as there is a leader.
-async fn admit(backup: Backup) {
-    for (key, role, name) in [
-        (USER_KEY, KeyRole::Admin, "users"),
-        (AGENT_KEY, KeyRole::Agent, "agents"),
-    ] {
-        while backup.admit(key, role, name).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(300)).await;
-        }
-    }
-}
-
-async fn watch_status((backup, life, oracle, (process, several)): (Backup, KillSwitch, Oracle, (u64, bool))) {
+async fn watch_status((api, life, oracle, (process, several)): (Arc<Api>, KillSwitch, Oracle, (u64, bool))) {
+    let mut was_stuck = false;
     loop {
         tokio::time::sleep(Duration::from_millis(1500)).await;
+        // Right after a pause of the process, its actors have not run yet.
+        match api.cluster.live() {
+            Err(refusal) if was_stuck && life.is_alive() => oracle.report(Violation::Stuck(0, refusal.message)),
+            live => was_stuck = live.is_err(),
+        }
         let asked_ms = time::elapsed_ms();
-        if let Ok(mut status) = backup.status().await
+        if let Ok(mut status) = api.status.status().await
             && life.is_alive()
         {
             if mutants::is(Mutant::ShownAsProtected) {
@@ -249,10 +244,10 @@ fn embellish(status: &mut Status) {
     }
 }
 
-async fn watch_metrics(backup: Backup, life: KillSwitch, oracle: Oracle, budget: usize) {
+async fn watch_metrics(api: Arc<Api>, life: KillSwitch, oracle: Oracle, budget: usize) {
     loop {
         tokio::time::sleep(Duration::from_millis(700)).await;
-        let metrics = backup.metrics().await;
+        let metrics = api.metrics.metrics().await;
         if life.is_alive() {
             oracle.metrics(&metrics, budget);
         }

@@ -37,7 +37,7 @@ pub fn adapt(draw: &mut Draw) {
 pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let failed = |why: &str| Violation::Drill(why.to_owned());
     let protecting = world.clone();
-    tokio::task::spawn_local(async move { user_actions::protect(&protecting).await });
+    crate::process::spawn(async move { user_actions::protect(&protecting).await });
     chaos::start_faults(world);
     sleep(Duration::from_secs(30)).await;
     let (id, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;

@@ -47,7 +47,7 @@ pub async fn ransom(world: &Rc<World>) -> Option<Violation> {
 
 async fn drill(world: &Rc<World>) -> Result<(), String> {
     let protecting = world.clone();
-    tokio::task::spawn_local(async move { user_actions::protect(&protecting).await });
+    crate::process::spawn(async move { user_actions::protect(&protecting).await });
     tokio::time::sleep(Duration::from_secs(60)).await;
     world.heal();
     if let Some(stuck) = run::converge(world).await {

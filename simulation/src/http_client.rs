@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_agent::service_client::{Call, HttpTransport};
-use headwater_cluster::Addresses;
+use headwater_cluster::{Addresses, Network};
 use headwater_host::{Host, Transport, TransportError};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 
@@ -64,7 +64,7 @@ impl HttpTransport for AgentWire {
     }
 }
 
-/// The HTTP client of a daemon for calls to others, which are sealed as in `src/transport.rs`. Clones share their state.
+/// The HTTP client of a daemon for calls to others, which are sealed as in `crates/client/src/transport.rs`. Clones share their state.
 #[derive(Clone)]
 pub struct DaemonWire {
     /// The daemon.
@@ -117,6 +117,17 @@ impl DaemonWire {
             Err(silence) => format!("{silence:?}"),
         };
         Err(TransportError::Unreachable { peer, reason })
+    }
+}
+
+impl Network for DaemonWire {
+    fn addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
+    fn at_home(&self, cluster: &str, node: u64) {
+        // This cannot fail: a process starts its daemon once.
+        let _ = self.home.set((cluster.to_owned(), node));
     }
 }
 

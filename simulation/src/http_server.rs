@@ -92,7 +92,7 @@ impl SimulatedServer {
         let promise = promise(&request.body).and_then(|ack| serde_json::to_vec(&ack).ok());
         if early {
             let door = self.clone();
-            tokio::task::spawn_local(async move {
+            crate::process::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 door.serve(from, request).await
             });

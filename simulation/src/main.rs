@@ -1,26 +1,75 @@
 //! Runs seeds: `simulation --seed N [--trace]`, `simulation --seeds A..B`.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use clap::{ArgGroup, Parser};
 use simulation::mongo::cluster::ClusterDraw;
-use simulation::mutants;
+use simulation::mutants::{self, Mutant};
 use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::Mode;
 
-const USAGE: &str = "\
-usage: simulation --seed N [--trace]
-       simulation --seeds A..B | --hours H [--threads T]
-options: --lite           simulations without faults
-         --sharded        only the seeds with a sharded cluster
-         --plant NAME     adds a mutant: a bug that an oracle must find
-         --drill          every database is dropped, and ten days pass
-         --diverge        the source differs from its oplog
-         --store          the store hangs, fails an fsync, and loses a block
-         --hash           prints the hash of every seed's trace";
+/// Runs the product in simulated worlds.
+#[derive(Parser)]
+#[command(group = ArgGroup::new("which").required(true).multiple(true))]
+struct Flags {
+    /// One seed
+    #[arg(long, group = "which", conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// The seeds from A up to B, without B
+    #[arg(long, group = "which", value_name = "A..B", value_parser = range)]
+    seeds: Option<Range<u64>>,
+    /// New seeds for so many hours
+    #[arg(long, group = "which")]
+    hours: Option<f64>,
+    /// Seeds that run at once [default: one for each core]
+    #[arg(long)]
+    threads: Option<NonZeroUsize>,
+    /// Print the trace
+    #[arg(long)]
+    trace: bool,
+    /// Print the hash of every seed's trace
+    #[arg(long)]
+    hash: bool,
+    /// Only the seeds with a sharded cluster
+    #[arg(long)]
+    sharded: bool,
+    /// Without faults
+    #[arg(long)]
+    lite: bool,
+    /// Add a mutant: a bug that an oracle must find
+    #[arg(long, value_name = "NAME", value_parser = mutant)]
+    plant: Option<Mutant>,
+    /// Every database is dropped, and ten days pass
+    #[arg(long, group = "story")]
+    drill: bool,
+    /// The source differs from its oplog
+    #[arg(long, group = "story")]
+    diverge: bool,
+    /// The store hangs, fails an fsync, and loses a block
+    #[arg(long, group = "story")]
+    store: bool,
+    /// Every upload of a pack fails after minutes
+    #[arg(long, group = "story")]
+    uploads: bool,
+}
+
+fn range(text: &str) -> Result<Range<u64>, &'static str> {
+    let ends = text.split_once("..");
+    let range = ends.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    range
+        .filter(|range| !range.is_empty())
+        .ok_or("a range is A..B, with A below B")
+}
+
+fn mutant(name: &str) -> Result<Mutant, String> {
+    mutants::named(name).ok_or_else(|| format!("the mutants are {:?}", mutants::ALL))
+}
 
 struct Arguments {
     from: u64,
@@ -33,79 +82,47 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match arguments() {
-        Ok(arguments) if arguments.hours.is_none() && arguments.to == arguments.from.saturating_add(1) => {
-            one(&arguments)
-        }
-        Ok(arguments) => many(&arguments),
-        Err(why) => {
-            eprintln!("{why}\n{USAGE}");
-            ExitCode::from(2)
-        }
+    match arguments(Flags::parse()) {
+        arguments if arguments.hours.is_none() && arguments.to == arguments.from.saturating_add(1) => one(&arguments),
+        arguments => many(&arguments),
     }
 }
 
-fn arguments() -> Result<Arguments, String> {
-    let mut parsed = Arguments {
-        from: 0,
-        to: 0,
-        hours: None,
-        threads: std::thread::available_parallelism().map_or(1, usize::from),
-        hash: false,
-        sharded: false,
-        options: Options {
-            mode: Mode::Swarm,
-            print: false,
-            mutant: None,
-            drill: None,
-        },
-    };
-    let mut arguments = std::env::args().skip(1);
-    let number = |text: &str| text.parse::<u64>().map_err(|_| format!("{text:?} is not a number"));
-    while let Some(argument) = arguments.next() {
-        let mut value = || arguments.next().ok_or(format!("{argument} needs a value"));
-        match argument.as_str() {
-            "--seed" => {
-                parsed.from = number(&value()?)?;
-                parsed.to = parsed.from.saturating_add(1);
-            }
-            "--seeds" => {
-                let range = value()?;
-                let (from, to) = range.split_once("..").ok_or("a range is A..B")?;
-                (parsed.from, parsed.to) = (number(from)?, number(to)?);
-            }
-            "--hours" => {
-                parsed.hours = Some(value()?.parse().map_err(|_| "hours are a number")?);
-                parsed.to = u64::MAX;
-            }
-            "--threads" => parsed.threads = number(&value()?)?.max(1) as usize,
-            "--trace" => parsed.options.print = true,
-            "--hash" => parsed.hash = true,
-            "--sharded" => parsed.sharded = true,
-            "--lite" => parsed.options.mode = Mode::Lite,
-            "--drill" => parsed.options.drill = Some(Drill::Ransom),
-            "--diverge" => parsed.options.drill = Some(Drill::Divergence),
-            "--store" => parsed.options.drill = Some(Drill::Store),
-            "--plant" => {
-                let name = value()?;
-                parsed.options.mutant =
-                    Some(mutants::named(&name).ok_or(format!("there is no mutant {name:?}, only {:?}", mutants::ALL))?);
-            }
-            other => return Err(format!("{other:?} is not an option")),
-        }
-    }
-    if parsed.hours.is_some() && parsed.from == 0 {
+fn arguments(flags: Flags) -> Arguments {
+    let seeds = flags.seed.map(|seed| seed..seed.saturating_add(1)).or(flags.seeds);
+    let seeds = seeds.unwrap_or_else(|| {
         #[expect(clippy::disallowed_methods, reason = "new seeds every night")]
-        let now = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or_default();
-        parsed.from = now.as_secs() * 1_000_000;
-        println!("from seed {}", parsed.from);
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        let from = now.unwrap_or_default().as_secs() * 1_000_000;
+        println!("from seed {from}");
+        from..u64::MAX
+    });
+    let drills = [
+        (flags.drill, Drill::Ransom),
+        (flags.diverge, Drill::Divergence),
+        (flags.store, Drill::Store),
+        (flags.uploads, Drill::Uploads),
+    ];
+    Arguments {
+        from: seeds.start,
+        to: seeds.end,
+        hours: flags.hours,
+        threads: flags
+            .threads
+            .or(std::thread::available_parallelism().ok())
+            .map_or(1, usize::from),
+        hash: flags.hash,
+        sharded: flags.sharded,
+        options: Options {
+            mode: if flags.lite { Mode::Lite } else { Mode::Swarm },
+            print: flags.trace,
+            mutant: flags.plant,
+            drill: drills
+                .into_iter()
+                .find(|(is_asked, _)| *is_asked)
+                .map(|(_, drill)| drill),
+        },
     }
-    if parsed.to <= parsed.from {
-        return Err("no seeds".to_owned());
-    }
-    Ok(parsed)
 }
 
 fn again(outcome: &Outcome, options: &Options) -> String {
@@ -114,6 +131,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Ransom) => " --drill",
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Store) => " --store",
+        Some(Drill::Uploads) => " --uploads",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
@@ -157,7 +175,7 @@ struct Sums {
     seeds: u64,
     virtual_ms: u64,
     restores: u64,
-    marks: BTreeMap<&'static str, u64>,
+    marks: BTreeMap<String, u64>,
     failed: Vec<Outcome>,
 }
 
@@ -218,7 +236,7 @@ fn take(outcome: Outcome, arguments: &Arguments, sums: &Mutex<Sums>) {
     sums.virtual_ms += outcome.virtual_ms;
     sums.restores += outcome.restores;
     for (mark, count) in &outcome.summary.marks {
-        *sums.marks.entry(mark).or_default() += count;
+        *sums.marks.entry(mark.clone()).or_default() += count;
     }
     if let Some(violation) = &outcome.violation {
         println!("seed {} failed: {violation}", outcome.seed);

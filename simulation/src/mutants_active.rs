@@ -21,7 +21,7 @@ pub fn start_mutants(world: &Rc<World>) {
         return;
     };
     let world = world.clone();
-    tokio::task::spawn_local(async move {
+    crate::process::spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(15)).await;
             inject(&world, bug).await;

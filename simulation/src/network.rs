@@ -147,7 +147,7 @@ impl Network {
             socket: Socket(sender),
         };
         let carrier = network.clone();
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             while let Some(sent) = receiver.recv().await {
                 carrier.carry(sent);
             }
@@ -164,10 +164,10 @@ impl Network {
     pub fn listen(&self, peer: Peer, serve: impl Fn(Peer, Request) -> Serving + 'static) {
         let (sender, mut receiver) = mpsc::unbounded_channel::<Delivery>();
         self.links.borrow_mut().listeners.insert(peer, sender);
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             while let Some(delivery) = receiver.recv().await {
                 let serving = serve(delivery.from, delivery.request);
-                tokio::task::spawn_local(async move {
+                crate::process::spawn(async move {
                     // The caller may no longer wait.
                     let _ = delivery.answer.send(serving.await);
                 });
@@ -231,9 +231,9 @@ impl Network {
                 request: sent.request.clone(),
                 answer,
             };
-            tokio::task::spawn_local(self.clone().deliver(copy));
+            crate::process::spawn(self.clone().deliver(copy));
         }
-        tokio::task::spawn_local(self.clone().deliver(sent));
+        crate::process::spawn(self.clone().deliver(sent));
     }
 
     async fn deliver(self, sent: Sent) {

@@ -4,6 +4,7 @@
 //! its tasks are dead, and whatever its destructors still do has no effect.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -13,7 +14,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Spawn};
+use headwater_host::lanes::MakeLocal;
+use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Lane, Lanes, Spawn};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -44,6 +46,26 @@ pub struct Schedule {
     pub blocking_ms: u64,
 }
 
+/// Starts a task of the world, or of the process that is running.
+#[expect(clippy::disallowed_methods, reason = "the simulation is the host")]
+pub(crate) fn spawn(task: impl Future<Output: 'static> + 'static) {
+    tokio::task::spawn_local(task);
+}
+
+/// The message of an injected panic.
+const INJECTED: &str = "a panic that the simulation injected";
+
+/// The faults that the actors of a process meet.
+#[derive(Debug, Default)]
+pub struct ActorFaults {
+    /// The types of actors that have run.
+    pub seen: BTreeSet<&'static str>,
+    /// A type whose actors panic, after how many polls, and how often in a row.
+    pub panics: Option<(&'static str, u32, u32)>,
+    /// How many of a thousand messages are lost.
+    pub lost: u32,
+}
+
 type Job = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A process. Dropping the handle leaves it running; [`Process::kill`] ends it.
@@ -53,11 +75,14 @@ pub struct Process {
     set: Rc<RefCell<Option<LocalSet>>>,
     paused_until: Rc<Cell<Option<Instant>>>,
     exit: Arc<Mutex<Option<String>>>,
+    /// The faults of its actors.
+    pub actor_faults: Arc<Mutex<ActorFaults>>,
 }
 
 impl Process {
     /// Starts a process on this thread, within a `LocalSet` that is polled. `main` gets the simulated host and runs within
     /// the process.
+    #[expect(clippy::disallowed_methods, reason = "the simulation is the host")]
     pub fn start<F: Future<Output = ()> + 'static>(
         name: &'static str,
         seed: u64,
@@ -68,7 +93,9 @@ impl Process {
         let life = KillSwitch(Arc::new(AtomicBool::new(true)));
         let exit = Arc::new(Mutex::new(None));
         let (queue, mut jobs) = mpsc::unbounded_channel::<Box<dyn FnOnce() -> Job + Send>>();
+        let actor_faults = Arc::<Mutex<ActorFaults>>::default();
         let tasks = Arc::new(Tasks {
+            actor_faults: actor_faults.clone(),
             life: life.clone(),
             queue,
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
@@ -78,6 +105,7 @@ impl Process {
             clock: Arc::new(clock),
             entropy: Arc::new(Bytes(Mutex::new(StdRng::seed_from_u64(seed.wrapping_add(1))))),
             blocking: tasks.clone(),
+            lanes: tasks.clone(),
             spawn: tasks,
             exit: Arc::new(Ends {
                 life: life.clone(),
@@ -87,14 +115,14 @@ impl Process {
         let set = LocalSet::new();
         set.spawn_local(async move {
             while let Some(job) = jobs.recv().await {
-                tokio::task::spawn_local(job());
+                spawn(job());
             }
             std::future::pending::<()>().await;
         });
         set.spawn_local(main(host, life.clone()));
         let set = Rc::new(RefCell::new(Some(set)));
         let paused_until = Rc::new(Cell::new(None));
-        tokio::task::spawn_local(Polling {
+        spawn(Polling {
             name,
             set: set.clone(),
             life: life.clone(),
@@ -107,6 +135,7 @@ impl Process {
             set,
             paused_until,
             exit,
+            actor_faults,
         }
     }
 
@@ -184,6 +213,7 @@ struct Tasks {
     queue: mpsc::UnboundedSender<Box<dyn FnOnce() -> Job + Send>>,
     rng: Mutex<StdRng>,
     schedule: Schedule,
+    actor_faults: Arc<Mutex<ActorFaults>>,
 }
 
 impl Tasks {
@@ -204,6 +234,43 @@ impl Spawn for Tasks {
     fn start(&self, future: BoxFuture<'static, ()>) {
         let (rng, put_off) = (self.rng(), self.schedule.put_off);
         self.start_job(move || Box::pin(DelayedTask { future, rng, put_off }));
+    }
+}
+
+impl Lanes for Tasks {
+    fn start(&self, _: Lane, make: MakeLocal) {
+        let (rng, put_off) = (self.rng(), self.schedule.put_off);
+        self.start_job(move || {
+            Box::pin(DelayedTask {
+                future: make(),
+                rng,
+                put_off,
+            })
+        });
+    }
+
+    fn before_poll(&self, actor: &'static str) {
+        let mut faults = self.actor_faults.lock();
+        faults.seen.insert(actor);
+        match &mut faults.panics {
+            Some((chosen, polls @ 1.., _)) if *chosen == actor => *polls -= 1,
+            Some((chosen, _, times @ 1..)) if *chosen == actor => {
+                *times -= 1;
+                trace::mark(&format!("panic: {actor}"));
+                // Unlike `panic!`, this skips the hook, which reports every other panic as a violation.
+                std::panic::resume_unwind(Box::new(INJECTED));
+            }
+            _ => {}
+        }
+    }
+
+    fn loses_message(&self) -> bool {
+        let lost = self.actor_faults.lock().lost;
+        let is_lost = lost > 0 && self.rng.lock().gen_ratio(lost, 1000);
+        if is_lost {
+            trace::mark("actor: message lost");
+        }
+        is_lost
     }
 }
 
@@ -229,7 +296,7 @@ impl Blocking for Tasks {
 
 /// Creates orders of tasks that a fair queue never has: sometimes a task that could run is moved behind all others.
 struct DelayedTask {
-    future: BoxFuture<'static, ()>,
+    future: Job,
     rng: StdRng,
     put_off: u32,
 }
@@ -264,6 +331,9 @@ impl Exit for Ends {
     fn exit(&self, reason: ExitReason) {
         if self.life.0.swap(false, Ordering::Relaxed) {
             trace::mark("process ended itself");
+            if reason.text().contains(INJECTED) {
+                trace::mark("actor: kept failing, and ended its process");
+            }
             trace::line(&format!("exit {}: {}", reason.code(), reason.text()));
             *self.reason.lock() = Some(reason.text().to_owned());
         }

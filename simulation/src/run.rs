@@ -46,6 +46,8 @@ pub enum Drill {
     Divergence,
     /// See [`store_drill`].
     Store,
+    /// See [`store_drill::fail_slowly`].
+    Uploads,
 }
 
 /// The result of a run.
@@ -144,7 +146,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     match options.drill {
         Some(Drill::Ransom) => drill::adapt(&mut draw),
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
-        Some(Drill::Store) => store_drill::adapt(&mut draw),
+        Some(Drill::Store | Drill::Uploads) => store_drill::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -162,6 +164,10 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
             let failed = store_drill::drill(&world).await.err();
             world.parts.oracle.violation().or(failed)
         }
+        Some(Drill::Uploads) => {
+            let failed = store_drill::fail_slowly(&world).await.err();
+            world.parts.oracle.violation().or(failed)
+        }
         None => phases(&world).await,
     };
     world.end();
@@ -171,7 +177,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
 async fn phases(world: &Rc<World>) -> Option<Violation> {
     let oracle = world.parts.oracle.clone();
     let protecting = world.clone();
-    tokio::task::spawn_local(async move { user_actions::protect(&protecting).await });
+    crate::process::spawn(async move { user_actions::protect(&protecting).await });
     chaos::start_faults(world);
     mutants_active::start_mutants(world);
     for _ in 0..world.parts.draw.safety_s {

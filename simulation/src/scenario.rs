@@ -65,6 +65,10 @@ pub struct Chaos {
     pub full_disk: Option<u64>,
     /// Settings change: those of the deployment at once, those of a daemon or an agent with a restart.
     pub settings: Option<u64>,
+    /// An actor panics.
+    pub panic: Option<u64>,
+    /// Messages to actors are lost for a while.
+    pub lost_messages: Option<u64>,
 }
 
 /// The settings of one daemon. Those of a cluster may differ.
@@ -234,6 +238,8 @@ impl Draw {
                 rot_disk: None,
                 full_disk: None,
                 settings: None,
+                panic: None,
+                lost_messages: None,
             },
         };
         if wild && rng.gen_bool(0.5) {
@@ -277,6 +283,8 @@ impl Draw {
             };
             draw.slices = Some((rng.gen_range(100..4000), split_over));
         }
+        draw.chaos.panic = every(&mut own(seed, "panic"), wild, 1..12);
+        draw.chaos.lost_messages = every(&mut own(seed, "lost messages"), wild, 5..40);
         draw.metrics = METRICS.contains(&(seed % 8));
         if wild && seed % 7 == SETTINGS {
             draw.chaos.settings = Some(own(seed, "settings").gen_range(4..30));
@@ -322,8 +330,7 @@ impl Draw {
 }
 
 // Features that were added later are drawn for some seeds only, from a stream of their own, so that all other seeds keep
-// their worlds. A seed has the feature if its remainder is listed here. No seed that is pinned in `tests/simulation.rs` has
-// such a remainder.
+// their worlds. A seed has the feature if its remainder is listed here.
 const ROTTEN_DISKS: [u64; 2] = [1, 4];
 const FULL_DISKS: u64 = 3;
 const TOPOLOGIES: [u64; 2] = [6, 8];

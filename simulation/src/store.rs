@@ -59,6 +59,7 @@ struct StoreFaults {
     full: bool,
     /// Since when no call ends, in the time of the simulation.
     hangs_since_ms: Option<u64>,
+    loses_packs: bool,
     /// Whether the fsync of the next oplog slice fails.
     fails_fsync: bool,
     /// The processes whose fsync has failed. They can write no more.
@@ -111,6 +112,7 @@ impl Store {
                 outage_until: None,
                 full: false,
                 hangs_since_ms: None,
+                loses_packs: false,
                 fails_fsync: false,
                 failed_processes: BTreeSet::new(),
                 not_durable: BTreeSet::new(),
@@ -149,6 +151,16 @@ impl Store {
     pub fn set_hanging(&self, hangs: bool) {
         trace::line(if hangs { "store: hangs" } else { "store: answers" });
         self.lock().hangs_since_ms = hangs.then(time::elapsed_ms);
+    }
+
+    /// While the store loses packs, the upload of each fails after two minutes, and all other calls succeed.
+    pub fn set_losing_packs(&self, loses: bool) {
+        trace::line(if loses {
+            "store: loses packs"
+        } else {
+            "store: takes packs"
+        });
+        self.lock().loses_packs = loses;
     }
 
     /// Since when the store hangs, in the time of the simulation.
@@ -332,6 +344,10 @@ impl FaultyStore {
         wait(first).await;
         while self.store.hangs_since_ms().is_some() {
             wait(HANG_POLL_MS).await;
+        }
+        if matches!(call, Call::Put(bytes, _) if bytes.starts_with(b"HWPACK")) && self.store.lock().loses_packs {
+            wait(120_000).await;
+            return Err(StoreError::unavailable(key, "the upload timed out"));
         }
         if writes && self.store.lock().failed_processes.contains(&self.process) {
             return Err(not_durable(key));

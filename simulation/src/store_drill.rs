@@ -43,16 +43,20 @@ fn failed(why: impl ToString) -> Violation {
     Violation::Drill(why.to_string())
 }
 
-/// Runs the drill.
-pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+async fn protect(world: &Rc<World>) -> Result<(), Violation> {
     let protecting = world.clone();
-    tokio::task::spawn_local(async move { user_actions::protect(&protecting).await });
+    crate::process::spawn(async move { user_actions::protect(&protecting).await });
     // Users go on writing, and all other faults end.
     world.heal();
     world.faults.set(true);
+    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await
+}
+
+/// Runs the drill.
+pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+    protect(world).await?;
     let (id, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
     let store = world.parts.oracle.store();
-    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await?;
 
     store.set_hanging(true);
     until_shown(
@@ -93,6 +97,27 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     restored
         .map(drop)
         .ok_or_else(|| failed(format!("{end} was not restored")))
+}
+
+/// Another drill: no upload of a pack succeeds, and each fails only after minutes. The backup is not protected meanwhile.
+pub async fn fail_slowly(world: &Rc<World>) -> Result<(), Violation> {
+    protect(world).await?;
+    let store = world.parts.oracle.store();
+    store.set_losing_packs(true);
+    user_actions::snapshot(world, 0).await;
+    // Until the first upload has failed, and the trouble has lasted long enough to count.
+    sleep(Duration::from_secs(330)).await;
+    for _ in 0..60 {
+        sleep(Duration::from_secs(5)).await;
+        let status = user_actions::status(world, 0).await;
+        if status.is_some_and(|status| status.deployments.iter().all(|one| one.state.is_well())) {
+            return Err(failed(
+                "the backup was shown as protected while no snapshot could be written",
+            ));
+        }
+    }
+    store.set_losing_packs(false);
+    until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await
 }
 
 /// Waits until the status has this state, with an open alert that has this text unless all is well.

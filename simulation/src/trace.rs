@@ -20,7 +20,7 @@ struct Trace {
     lines: u64,
     /// The last lines, for the report of a failure.
     tail: std::collections::VecDeque<String>,
-    marks: BTreeMap<&'static str, u64>,
+    marks: BTreeMap<String, u64>,
     panics: Vec<String>,
 }
 
@@ -28,7 +28,10 @@ struct Trace {
 const TAIL: usize = 60;
 
 /// Every mark. If a set of seeds does not reach one of them, it has not tested what the mark stands for.
-pub const MARKS: [&str; 81] = [
+pub const MARKS: &[&str] = &[
+    "actor: children stopped for a new incarnation",
+    "actor: kept failing, and ended its process",
+    "actor: message lost",
     "agent killed",
     "agent: request timed out",
     "checkpoint: given up",
@@ -43,15 +46,20 @@ pub const MARKS: [&str; 81] = [
     "cut: transaction prepared by then, committed later",
     "daemon killed",
     "daemon lost its disk",
+    "daemon upgraded",
     "disk: a bit flipped",
     "disk: flush failed",
     "disk: full",
     "disk: refused for damage",
     "groom: packs condemned",
+    "integrity: a reader met what is repaired by now",
+    "integrity: a segment was found damaged again",
+    "integrity: an image was checked for lost blocks",
     "integrity: damage stays",
     "integrity: damage was mended",
     "integrity: everything is sound",
     "integrity: no damage that matters",
+    "join: the founder had not claimed its store",
     "network: answer broke off",
     "network: answer died with its process",
     "network: answer lost",
@@ -63,34 +71,59 @@ pub const MARKS: [&str; 81] = [
     "node drained",
     "node removed",
     "oplog given up",
+    "oplog: an ended incarnation was removed",
+    "panic: agent registry",
+    "panic: alert monitor",
+    "panic: catalog writer",
+    "panic: check",
+    "panic: checkpoint coordinator",
+    "panic: deployment supervisor",
+    "panic: disk monitor",
+    "panic: failure detector",
+    "panic: feature level",
+    "panic: groom",
+    "panic: leader supervisor",
+    "panic: membership",
+    "panic: node supervisor",
+    "panic: oplog apply",
+    "panic: pulse",
+    "panic: restore",
+    "panic: retention",
+    "panic: scheduler",
+    "panic: snapshot",
+    "panic: store guard",
+    "panic: sync",
     "power cut",
     "process ended itself",
     "process paused",
+    "raft: an open change of the members was finished",
     "restore checked",
+    "restore: an archive was interrupted",
     "restore: refused, a transaction is undecided",
+    "restore: the oplog is too damaged to open",
     "settings: agent tuned anew",
     "settings: daemon tuned anew",
-    "daemon upgraded",
     "settings: schedule changed",
+    "snapshot: the scheduled one waited for requested ones",
     "source: a range of ids scanned",
     "source: a scan missed a document",
     "source: a scan went on at a token",
     "source: chunk has a new owner",
     "source: collection dropped",
     "source: collection renamed",
+    "source: collection resharded",
     "source: election",
     "source: index built",
     "source: member lags",
     "source: member restarted",
     "source: migration",
     "source: migration given up",
-    "source: sharded collection dropped",
-    "source: sharded collection renamed",
-    "source: collection resharded",
     "source: note written",
     "source: oplog truncated",
     "source: prepared transaction",
     "source: rollback",
+    "source: sharded collection dropped",
+    "source: sharded collection renamed",
     "source: transaction aborted by an election",
     "source: transaction of several entries",
     "source: transaction over several shards",
@@ -103,6 +136,10 @@ pub const MARKS: [&str; 81] = [
     "store: outage",
     "store: refused, full",
     "store: took effect late",
+    "sync: its end arrived again",
+    "sync: its stored end was not recorded",
+    "sync: only its oplog was begun",
+    "sync: opened while it was removed",
     "user: groom",
     "user: resync",
     "user: short retention",
@@ -127,7 +164,7 @@ pub struct RunSummary {
     /// The last lines.
     pub tail: Vec<String>,
     /// How often each mark was reached.
-    pub marks: BTreeMap<&'static str, u64>,
+    pub marks: BTreeMap<String, u64>,
     /// Panics, wherever they were caught.
     pub panics: Vec<String>,
 }
@@ -190,12 +227,12 @@ fn write(text: &str, keep: bool) {
 }
 
 /// Counts a mark.
-pub fn mark(name: &'static str) {
+pub fn mark(name: &str) {
     let _ = TRACE.try_with(|trace| {
         if let Ok(mut trace) = trace.try_borrow_mut()
             && let Some(trace) = trace.as_mut()
         {
-            *trace.marks.entry(name).or_default() += 1;
+            *trace.marks.entry(name.to_owned()).or_default() += 1;
         }
     });
 }
@@ -218,7 +255,7 @@ pub fn now_ms() -> u64 {
     crate::time::elapsed_ms()
 }
 
-/// Adds the log lines of the program to the trace.
+/// Adds the log lines of the program to the trace, and counts its marks.
 pub struct Log;
 
 #[derive(Default)]
@@ -236,7 +273,8 @@ impl Visit for Line {
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::INFO && metadata.is_event() && metadata.target().starts_with("headwater")
+        let is_logged = *metadata.level() <= Level::INFO && metadata.target().starts_with("headwater");
+        metadata.is_event() && (is_logged || metadata.target() == "mark")
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -250,6 +288,9 @@ impl Subscriber for Log {
     fn event(&self, event: &Event<'_>) {
         let mut text = Line::default();
         event.record(&mut text);
+        if event.metadata().target() == "mark" {
+            return mark(&text.0);
+        }
         let target = event.metadata().target().trim_start_matches("headwater_");
         line(&format!("{} {target}: {}", event.metadata().level(), text.0));
     }

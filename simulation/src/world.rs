@@ -121,7 +121,7 @@ impl World {
     /// Restarts every process that ends by itself, as a service manager would.
     fn keep_running(&self) {
         let (daemons, parts) = (self.daemons.clone(), self.parts.clone());
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             let mut rng = parts.rng("service manager");
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
@@ -148,7 +148,7 @@ impl World {
         }
         if let Some(cluster) = &self.cluster {
             let (cluster, faults) = (cluster.clone(), self.faults.clone());
-            tokio::task::spawn_local(async move {
+            crate::process::spawn(async move {
                 loop {
                     tokio::time::sleep(TICK).await;
                     cluster.borrow_mut().tick(faults.get());
@@ -171,7 +171,7 @@ impl World {
             (set.role, stream)
         };
         let ticking = source.clone();
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             loop {
                 tokio::time::sleep(Duration::from_millis(40)).await;
                 set::lock(&ticking).tick();
@@ -181,7 +181,7 @@ impl World {
             return;
         }
         let (parts, faults) = (self.parts.clone(), self.faults.clone());
-        tokio::task::spawn_local(async move {
+        crate::process::spawn(async move {
             let mut rng = parts.rng(&stream);
             let draw = &parts.draw.workload;
             while faults.get() {

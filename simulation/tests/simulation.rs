@@ -1,4 +1,4 @@
-//! Runs the seeds that every change must pass and those that once found a bug, and tests the simulation itself.
+//! Runs the seeds that every change must pass, and tests the simulation itself.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -22,193 +22,6 @@ const SWARM: Options = Options {
 
 /// The seeds that every change must pass.
 const EVERY_CHANGE: std::ops::Range<u64> = 0..200;
-
-/// Seeds that found a bug in production code, with the bug.
-const FOUND: [(u64, &str); 47] = [
-    (
-        13,
-        "a node that does not own a shard could not plan a restore from a snapshot with transactions open in it: planning wrote blocks",
-    ),
-    (
-        19,
-        "the error of an initial sync that failed in its very last step was shown permanently, since nothing cleared it",
-    ),
-    (
-        40,
-        "a restore to the time of a checkpoint read the oplog after it, which was damaged and not needed",
-    ),
-    (
-        61,
-        "a second arrival of the end of the transfer put an initial sync that was validating back to building permanently",
-    ),
-    (
-        70,
-        "the timeline listed a complete snapshot and omitted its range, if it was completed while the timeline was computed",
-    ),
-    (
-        82,
-        "a checkpoint requested at a node whose clock is minutes behind the leader's always failed at once",
-    ),
-    (
-        117,
-        "an agent that died between starting the oplog and the initial sync left an incarnation that no agent could ever begin",
-    ),
-    (
-        150,
-        "a transfer never continued if its end was stored, but the answer of the store and then the agent were lost",
-    ),
-    (
-        179,
-        "after a resync the position of the old head was shown as that of the new one",
-    ),
-    (
-        182,
-        "the instant of a shard's own first snapshot was restored while a transaction was prepared and neither committed nor \
-         aborted",
-    ),
-    (
-        183,
-        "a restore requested while the slices of an initial sync were removed found one missing, and was refused",
-    ),
-    (
-        186,
-        "an archive was interrupted before the reason was recorded: a request right afterwards got no reason",
-    ),
-    (
-        231,
-        "a snapshot of a shard whose oplog could not be opened for damage was offered and could not be restored",
-    ),
-    (
-        315,
-        "a checkpoint whose oplog was released was offered, and refused as if it needed that oplog",
-    ),
-    (
-        440,
-        "instants were offered that only the recovery image led to, which the next recovery image replaced",
-    ),
-    (
-        534,
-        "of a segment that was damaged in two places the first was forgotten, and the instants in it were offered",
-    ),
-    (
-        767,
-        "nothing, but the oracle did not know that a slice may have been used when a daemon acknowledges it after a pause",
-    ),
-    (
-        10104,
-        "a single daemon that died before it had elected itself asked without a pause whether it leads, until time passed",
-    ),
-    (
-        10116,
-        "a node that lost its disk was never removed if its replacement died while it was given its vote",
-    ),
-    (
-        10172,
-        "a node that was about to get its vote was shown as one that has it, and a disk was deleted in reliance on it",
-    ),
-    (
-        10233,
-        "blocks that only the head needed rotted, and snapshots taken from it afterwards were offered",
-    ),
-    (
-        10392,
-        "(the simulation: a snapshot may expire between the listing and the request)",
-    ),
-    (10405, "the same as 10116, after the leader died"),
-    (10474, "the same as 10104"),
-    (121, "a checkpoint of a head known to be damaged was offered"),
-    (
-        11353,
-        "damage that a reader had found was recorded again after its repair, and kept undamaged snapshots from being offered",
-    ),
-    (
-        11825,
-        "(the simulation: a daemon that is behind learns of an expired snapshot together with the newer one that replaced it)",
-    ),
-    (
-        10843,
-        "the oplog before a damaged segment could not be read when the reader looked ahead into it",
-    ),
-    (
-        10516,
-        "a change of the members whose leader died in the middle was never completed: majorities of both groups were needed \
-         permanently",
-    ),
-    (
-        12269,
-        "a write that took effect late brought a slice back into an ended incarnation that was half removed: it could neither \
-         be opened nor removed, and the oplog of the current one was no longer trimmed",
-    ),
-    (12953, "the same as 12269, with a slice that was not acknowledged"),
-    (
-        12606,
-        "a repair that was interrupted before its pack was condemned was not continued, and a restore at another node read the \
-         damaged copy of a block that was undamaged elsewhere",
-    ),
-    (14612, "the same as 12606, after a groom that failed"),
-    (
-        16374,
-        "a node that started while it was taken out of its cluster got its vote back, and its disk was deleted in reliance on \
-         its removal",
-    ),
-    (
-        20088,
-        "an instant was restored from a snapshot of an ended incarnation although a transaction was prepared and neither \
-         committed nor aborted",
-    ),
-    (
-        22111,
-        "blocks that a failed groom had taken into memory were alive for the next groom, which deleted their packs and wrote nothing",
-    ),
-    (
-        23303,
-        "the first node began in a store that it had not claimed yet, and no other node could ever use it",
-    ),
-    (
-        16340,
-        "(the simulation: a damaged disk that is refused proves nothing about the log)",
-    ),
-    (
-        17327,
-        "(the simulation: a stop whose answer was lost may take effect after the restart)",
-    ),
-    (
-        22947,
-        "(the simulation: a request to protect the source was still being sent when the cluster was considered idle)",
-    ),
-    (
-        30745,
-        "a node that was notified of its removal got its vote back when all nodes died before it was removed, and its disk was \
-         deleted",
-    ),
-    (
-        26912,
-        "a check found blocks of a damaged pack that the head had written again and not made durable yet: snapshots were offered \
-         that no other node could read",
-    ),
-    (
-        34763,
-        "(the simulation: a slice that is damaged between its write and its acknowledgement was stored)",
-    ),
-    (
-        25508,
-        "(the simulation: if enough snapshots are being taken already, the user waits for one of them)",
-    ),
-    (
-        44042,
-        "with as many snapshots waiting as may wait, the scheduled one was requested first and refused, and none was ever taken \
-         again",
-    ),
-    (
-        52444,
-        "the first snapshot of a member got the same four random letters as a checkpoint of the same second, and became a part \
-         of it",
-    ),
-    (
-        71123,
-        "(the simulation: an index cannot be created under a name that exists)",
-    ),
-];
 
 /// Maps the items on all cores; the results have no order.
 fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
@@ -261,12 +74,6 @@ fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
     assert!(missing.is_empty(), "never reached: {missing:?}");
     let unlisted: Vec<_> = marks.keys().filter(|mark| !MARKS.contains(mark)).collect();
     assert!(unlisted.is_empty(), "not in the list of marks: {unlisted:?}");
-}
-
-#[test]
-#[ignore = "takes a minute, and its seeds are other runs by now"]
-fn seeds_that_found_something_once_stay_clean() {
-    none_failed(&all(FOUND.map(|(seed, _)| seed), SWARM));
 }
 
 /// Mutants. Each must be found within so many seeds, counted from 0.
@@ -378,6 +185,15 @@ fn a_store_that_hangs_fails_an_fsync_or_loses_a_block_shows_it_and_the_backup_re
         ..SWARM
     };
     none_failed(&all(0..8, drill));
+}
+
+#[test]
+fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
+    let drill = Options {
+        drill: Some(Drill::Uploads),
+        ..SWARM
+    };
+    none_failed(&all(0..2, drill));
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! `headwater access`: API keys, and the audit log.
 
 use clap::{ArgGroup, Subcommand, ValueEnum};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
 use serde_json::json;
 
 use crate::cli::{complete, preview};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, counted, table};
 
 /// Create and revoke API keys, and show the audit log.

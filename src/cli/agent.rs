@@ -4,16 +4,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
+use headwater_client::ca_certificates;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::{agent_read_rate, keys as settings_keys};
 use tokio::sync::watch;
 
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::logging::{self, LogFormat};
 use crate::node::{self, AgentSettings};
-use crate::{ca_certificates, keys, local, signals, systemd};
+use crate::{keys, local, signals, systemd};
 
 /// Run an agent, which reads databases and sends them to the backup server.
 ///
@@ -75,7 +76,7 @@ impl Agent {
         };
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
-            systemd::ready_until(signals::stop_requested(), || status.clone()).await;
+            systemd::ready_until(signals::stop_requested(), &[], || status.clone()).await;
             let _ = stop.send(true);
             std::future::pending::<()>().await;
         };

@@ -1,11 +1,11 @@
 //! `headwater alerts`: problems that a user must know of.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
 
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, table};
 
 /// List and acknowledge alerts.

@@ -6,15 +6,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use headwater_client::client::{Client, next_piece};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode};
 use tokio::io::AsyncWriteExt;
 
 use crate::cli::progress::Progress;
 use crate::cli::{restore, restores};
-use crate::client::{Client, next_piece};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::signals;
 
 /// How long after the stream's end the service may take to report the restore as finished.

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::integrity::{CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView};
 use serde::Serialize;
@@ -11,9 +14,6 @@ use crate::cli::deployment_name::Named;
 use crate::cli::progress::Progress;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, snapshot_id};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes, counted, pairs, table};
 use crate::restore_point;
 

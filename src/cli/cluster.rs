@@ -1,21 +1,24 @@
 //! `headwater cluster`: the daemons that share the backups.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_model::DeploymentName;
+use headwater_protocol::actors::{ActorView, NodeActors};
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
 use serde_json::json;
 
 use crate::cli::recover::Recover;
 use crate::cli::{complete, preview};
-use crate::client::Client;
 use crate::confirm;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, counted, table};
 
 /// Show and change the cluster of backup servers.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
   headwater cluster status
+  headwater cluster actors shop   what the daemons are doing for shop
   headwater cluster drain 2       before node 2 is taken down for long
   headwater cluster undrain 2     it takes part again
   headwater cluster remove 2      it never comes back under that number
@@ -23,6 +26,12 @@ use crate::output::{Format, counted, table};
 pub enum Cluster {
     /// Show the nodes: their states, votes and replica sets; and how a new node joins
     Status,
+    /// Show the supervision tree of every node: each actor's state, restarts and last error
+    Actors {
+        /// Leave out the actors of all other deployments
+        #[arg(add = complete::deployments())]
+        deployment: Option<DeploymentName>,
+    },
     /// Move all work off a node, for maintenance
     Drain {
         /// Number of the node
@@ -63,6 +72,14 @@ impl Cluster {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let view: ClusterView = match &self {
             Cluster::Status | Cluster::Add { node: None } => client.get("/api/v1/cluster").await?,
+            Cluster::Actors { deployment } => {
+                let query = deployment
+                    .iter()
+                    .map(|name| format!("?deployment={name}"))
+                    .collect::<String>();
+                let nodes: Vec<NodeActors> = client.get_patiently(&format!("/api/v1/cluster/actors{query}")).await?;
+                return format.print(&nodes, |nodes| trees(nodes));
+            }
             Cluster::Undrain { node } | Cluster::Add { node: Some(node) } => {
                 client.post_empty(&format!("/api/v1/cluster/nodes/{node}/add")).await?
             }
@@ -98,6 +115,34 @@ impl Cluster {
             _ => format.print(&view, text),
         }
     }
+}
+
+/// The actors of all nodes, each indented below its supervisor.
+fn trees(nodes: &[NodeActors]) -> String {
+    let row = |node: u64, actor: &ActorView| {
+        let subject = actor.replica_set.as_ref().map(ToString::to_string);
+        let error = actor.last_error_at.as_ref().zip(actor.last_error.as_ref());
+        vec![
+            node.to_string(),
+            "  ".repeat(actor.depth as usize) + &actor.name,
+            subject
+                .or(actor.deployment.as_ref().map(ToString::to_string))
+                .unwrap_or_default(),
+            actor.state.name().to_owned(),
+            actor.restarts.to_string(),
+            error
+                .map(|(at, text)| format!("{at} {}", text.replace(char::is_control, " ")))
+                .unwrap_or_default(),
+        ]
+    };
+    let rows = nodes
+        .iter()
+        .flat_map(|of| of.actors.iter().map(|actor| row(of.node, actor)));
+    let header = ["node", "actor", "for", "state", "restarts", "last error"];
+    let missing = nodes
+        .iter()
+        .filter_map(|of| Some(format!("\nnode {} is not shown: {}", of.node, of.error.as_ref()?)));
+    table(&header, rows.collect(), "no actors") + &missing.collect::<String>()
 }
 
 /// How many of these voting nodes may fail at once: a cluster works while more than half of them do.

@@ -11,12 +11,12 @@ use std::time::Duration;
 use clap::Command;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::{CompleteEnv, Shell};
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_protocol::access::KeyView;
 use headwater_protocol::admin::{ClusterView, DeploymentView, SnapshotView};
 
 use crate::cli::typed;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::local;
 use crate::restore_point;
 

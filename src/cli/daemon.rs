@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_config::keys::{self as settings_keys, Key};
 use headwater_config::{Settings, SettingsError, Sources};
 use headwater_host::real::read_text;
@@ -11,8 +13,6 @@ use headwater_service::Listen;
 
 use crate::cli::global::Global;
 use crate::cli::typed;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::logging::{self, LogFormat};
 use crate::node::{self, Node, NodeSettings};
 use crate::{keys, signals, systemd};
@@ -131,21 +131,22 @@ impl Daemon {
         tracing::info!(admin_key = %admin_key.display(), "the administrator's key is in this file");
         // This runs once the port is open. Readiness does not wait for a leader, or the first of three could not be started.
         let leave = async {
-            systemd::ready_until(stop, || status_line(&node)).await;
+            let livez = systemd::livez_urls(listen, node.tls.is_some());
+            systemd::ready_until(stop, &livez, || status_line(&node)).await;
             tracing::info!("handing over replica sets before shutdown");
-            node.backup.leave().await;
+            node.daemon.api.cluster.leave().await;
         };
         let served = serve(&node, listen, leave).await;
-        let stopped = end(node).await;
-        served.and(stopped)
+        node.daemon.stop().await;
+        served
     }
 }
 
 /// What `systemctl status` shows.
 fn status_line(node: &Node) -> String {
-    let cluster = node.backup.cluster();
+    let cluster = node.daemon.api.cluster.cluster();
     let answering = cluster.nodes.iter().filter(|node| node.answers).count();
-    match node.backup.ready() {
+    match node.daemon.api.cluster.ready() {
         Ok(()) => format!(
             "node {}; {answering} of {} nodes answer",
             cluster.node,
@@ -209,18 +210,11 @@ async fn cluster_key(settings: &Settings) -> Outcome<String> {
     keys::of_cluster(dir, file, begins)
 }
 
-/// Stops a node.
-pub async fn end(node: Node) -> Outcome {
-    node.stop()
-        .await
-        .map_err(|e| Failure::new(Exit::Failed, format!("the node did not shut down cleanly: {e:#}")))
-}
-
 /// Serves requests until `stop` resolves.
 pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = ()>) -> Outcome {
     let tls = node.tls.clone();
     headwater_service::serve(
-        node.backup.clone(),
+        node.daemon.api.clone(),
         node.door.clone(),
         Listen {
             at: listen,

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_config::quantity::{duration_text, milliseconds};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, SourceChanged};
@@ -12,9 +14,7 @@ use tokio::time::Instant;
 use crate::cli::uri::Source;
 use crate::cli::waiting::Waiting;
 use crate::cli::{complete, deployment_name, losses, preview, status, timeline};
-use crate::client::Client;
 use crate::confirm;
-use crate::failure::Outcome;
 use crate::output::{Format, pairs, table};
 
 /// How long `add` waits for an agent to reach the source. The driver needs 10 s to report that no server answers.

@@ -2,12 +2,11 @@
 
 use std::str::FromStr;
 
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
-
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 
 /// `NAME` or `NAME/MEMBER`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_host::Host;
 use headwater_protocol::diagnosis::{Diagnosis, Severity};
 
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::diagnosis::{self, HERE};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{aligned, counted, wrapped};
 
 /// With the columns before it, a text of this width fits a terminal of 120.

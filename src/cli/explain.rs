@@ -1,12 +1,12 @@
 //! `headwater explain`: exit codes, connection options and settings.
 
 use clap::Subcommand;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::keys::{FORMER, KEYS, variable};
 use headwater_config::settings::EXAMPLE;
 use serde_json::json;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, wrapped};
 
 /// Explain exit codes, connection options and settings.

@@ -9,8 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use headwater_actors::recovery::plan::Report;
-use headwater_actors::{Backup, Eras, NodeContext, Outlines, Readers, Tuning};
+use headwater_api::Api;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::settings::Tuning;
+use headwater_backup::recovery::plan::Report;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_config::keys as settings_keys;
 use headwater_model::{DeploymentName, KeyRole, Ts};
 use headwater_protocol::internal::ClusterKey;
@@ -18,12 +23,9 @@ use headwater_service::{Listen, PeerEndpoint};
 use headwater_store::backend::open::Access;
 
 use crate::cli::daemon;
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::output::Format;
 use crate::recover::Recovery;
-use crate::{keys, local, logging, restore_point};
+use crate::{keys, logging, restore_point};
 
 /// The options of a command that can read a store by itself.
 #[derive(Clone, Debug, Args)]
@@ -70,9 +72,9 @@ impl Wanted {
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
         let scratch = scratch.map_err(|e| file_fault("make a directory in", &std::env::temp_dir(), &e))?;
-        let backup = self.open(format, scratch.path()).await?;
+        let (api, server) = Api::reading(self.open(format, scratch.path()).await?);
         let key = keys::new_api_key();
-        backup.admit(&key, KeyRole::Admin, "command").await?;
+        api.access.admit(&key, KeyRole::Admin, "command").await?;
         let cannot_serve =
             |e: std::io::Error| Failure::new(Exit::Failed, format!("cannot listen on the loopback interface: {e}"));
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(cannot_serve)?;
@@ -82,14 +84,14 @@ impl Wanted {
             key: ClusterKey::new(&keys::new_api_key()),
             cluster: String::new(),
             node: 0,
-            server: backup.server(),
+            server,
         };
         let listen = Listen {
             at,
             socket: Some(socket),
             tls: None,
         };
-        let access = local::Access {
+        let access = headwater_client::client::Access {
             services: vec![format!("http://{at}")],
             key,
             ca_pem: None,
@@ -97,13 +99,13 @@ impl Wanted {
         let client = Client::new(access)?.of_own_process();
         tokio::select! {
             biased;
-            served = headwater_service::serve(backup.clone(), door, listen, std::future::pending()) => served.map_err(cannot_serve),
-            refusal = backup.carry_out_restores() => Err(refusal.into()),
+            served = headwater_service::serve(api.clone(), door, listen, std::future::pending()) => served.map_err(cannot_serve),
+            refusal = api.restores.carry_out_restores() => Err(refusal.into()),
             outcome = command(&client) => outcome,
         }
     }
 
-    async fn open(self, format: Format, scratch: &Path) -> Outcome<Backup> {
+    async fn open(self, format: Format, scratch: &Path) -> Outcome<NodeContext> {
         let FromStore {
             store,
             config,
@@ -134,21 +136,12 @@ impl Wanted {
             eprintln!("warning: {loss}");
         }
         let (host, control, objects, keyring) = recovery.into_reader(plan).await?;
-        Ok(Backup::reading(NodeContext {
-            host,
-            node: control.node(),
-            control,
-            objects,
-            outlines: Outlines::default(),
-            eras: Eras::default(),
-            readers: Readers::default(),
-            tuning: Tuning {
-                scratch: Some(scratch.to_owned()),
-                threads: 0,
-                keyring,
-                ..Tuning::default()
-            },
-        }))
+        let tuning = Tuning {
+            scratch: Some(scratch.to_owned()),
+            keyring,
+            ..Tuning::default()
+        };
+        Ok(NodeContext::new(host, control, objects, tuning))
     }
 }
 

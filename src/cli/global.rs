@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 
 use crate::cli::typed;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::local;
 use crate::output::Format;
 

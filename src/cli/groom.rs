@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::retention::{GroomDone, GroomRequest, GroomView};
 
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes, counted, pairs};
 
 /// Pause between two looks at a groom that the command waits for.

@@ -1,16 +1,16 @@
 //! `headwater hold`: exempts backups from expiry until a user releases them.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{At, DeploymentView};
 use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, HoldsView};
 
 use crate::cli::complete;
 use crate::cli::restore::instant;
-use crate::client::Client;
 use crate::confirm;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, table, warning};
 use crate::restore_point;
 

@@ -1,6 +1,9 @@
 //! `headwater key`: master keys of encryption at rest.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_host::Entropy;
 use headwater_host::real::OsEntropy;
 use headwater_model::{DeploymentName, MasterKeyId};
@@ -9,9 +12,6 @@ use headwater_store::sealed::key_file;
 use serde::Serialize;
 
 use crate::cli::key_export::Export;
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, table};
 
 /// Create and rotate the master keys of encrypted backups.

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_config::{Settings, keys as settings_keys};
 use headwater_host::real::read_pem;
 use headwater_model::StoreUri;
@@ -11,8 +13,6 @@ use headwater_store::ownership;
 use serde::Serialize;
 
 use crate::cli::{daemon, typed};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::keys;
 use crate::output::Format;
 use crate::recover::Recovery;

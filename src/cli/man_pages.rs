@@ -7,8 +7,7 @@ use std::path::Path;
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
-
-use crate::failure::{Outcome, file_fault};
+use headwater_client::failure::{Outcome, file_fault};
 
 /// Writes the pages of the program and all its commands to a folder.
 pub fn write(program: Command, dir: &Path) -> Outcome {

@@ -1,8 +1,8 @@
 //! Output of `--dry-run` for commands that delete: the sentences of their confirmation, and that nothing was changed.
 
+use headwater_client::failure::Outcome;
 use serde_json::{Value, json};
 
-use crate::failure::Outcome;
 use crate::output::Format;
 
 /// The line before what would happen.

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use headwater_agent::settings::SCANS_AT_ONCE;
+use headwater_client::client::Access;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::keys as settings_keys;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
@@ -16,10 +20,7 @@ use crate::cli::global::Global;
 use crate::cli::progress::Progress;
 use crate::cli::uri::Source;
 use crate::cli::{agent, daemon, typed};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
-use crate::local::{self, Access, Local};
+use crate::local::{self, Local};
 use crate::logging::{self, LogFormat};
 use crate::node::{AgentSettings, NodeSettings};
 use crate::output::{Format, bytes};
@@ -120,8 +121,8 @@ impl Quickstart {
         };
         let ended = together(serving, display, agent, stop_request).await;
         let _ = stop.send(true);
-        let rested = daemon::end(node).await;
-        ended.and(rested)
+        node.daemon.stop().await;
+        ended
     }
 
     async fn show_progress(&self, client: &Client, uri: &str, url: &str, dir: &Path, format: Format) -> Outcome {

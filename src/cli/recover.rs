@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use headwater_actors::recovery::NOT_READ;
-use headwater_actors::recovery::plan::{DeploymentReport, Report, SetReport};
+use headwater_backup::recovery::NOT_READ;
+use headwater_backup::recovery::plan::{DeploymentReport, Report, SetReport};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::keys as settings_keys;
 use headwater_store::backend::open::Access;
 use serde::Serialize;
 
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, table};
 use crate::recover::{self, Recovery};
 use crate::{confirm, keys, logging};

@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::redact;
@@ -16,9 +19,6 @@ use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::progress::Progress;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, restores, snapshot_id, typed};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes, pairs, seconds, table, warning};
 use crate::{at, confirm, restore_point, signals};
 

@@ -1,12 +1,12 @@
 //! `headwater restores`: lists, follows and cancels restores.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_protocol::admin::{RestoreState, RestoreView};
 use headwater_restore::naming::ASIDE;
 
 use crate::cli::restore;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, bytes, pairs, table};
 use crate::restore_point;
 

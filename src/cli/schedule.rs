@@ -2,6 +2,9 @@
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::quantity::{duration_text, milliseconds};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::SnapshotView;
@@ -11,9 +14,6 @@ use jiff::tz::TimeZone;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cli::{complete, deployment_name, preview, snapshot};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, counted, pairs, table};
 use crate::restore_point;
 

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_config::quantity::milliseconds;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
@@ -12,8 +14,6 @@ use crate::cli::from_store::FromStore;
 use crate::cli::snapshot_delete::Delete;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, bytes, counted, pairs, table, warning};
 use crate::restore_point;
 

@@ -1,16 +1,16 @@
 //! `headwater snapshot delete`: deletes one snapshot, or all that are older than a given time.
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::Outcome;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use serde_json::json;
 
 use crate::cli::snapshot::{all, expiry, one};
 use crate::cli::{complete, losses, preview, snapshot_id, timeline};
-use crate::client::Client;
 use crate::confirm;
-use crate::exit::Exit;
-use crate::failure::Outcome;
 use crate::output::{Format, bytes, counted};
 use crate::restore_point;
 

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::{At, SnapshotView};
-
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 
 /// Completes the id of a snapshot from its last part.
 pub async fn full_id(client: &Client, name: &DeploymentName, wanted: SnapshotId) -> Outcome<SnapshotId> {

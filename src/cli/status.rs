@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::DeploymentName;
 use headwater_model::server_version::Support;
 use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::integrity::AlertView;
 
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes, seconds, table};
 use crate::restore_point;
 

@@ -3,17 +3,20 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use headwater_backup::store_move::{Move, MoveError};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, exit_of};
 use headwater_config::keys as settings_keys;
+use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
 use serde::Serialize;
 
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
-use crate::failure::Outcome;
 use crate::node::places;
 use crate::output::Format;
-use crate::store_move::Move;
+use crate::recover::store_fault;
 use crate::{confirm, logging};
 
 /// Move backups to another storage.
@@ -90,8 +93,9 @@ impl MoveStore {
         let flags = [(settings_keys::STORE_URI, "--store", self.store.clone())];
         let from = places(&daemon::settings(flags, self.config.as_deref())?);
         let to = self.destination(&from);
-        let moving = Move::inspect(from, to).await?;
-        let plan = moving.plan().await?;
+        let host = Host::real().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        let moving = Move::inspect(&host, from, to).await.map_err(failure_of)?;
+        let plan = moving.plan().await.map_err(failure_of)?;
         let mut report = MoveReport {
             done: false,
             cluster: moving.cluster.clone(),
@@ -107,14 +111,14 @@ impl MoveStore {
         if self.dry_run {
             return global.output.print(&report, text);
         }
-        report.bytes = moving.copy_beside().await?;
+        report.bytes = moving.copy_beside().await.map_err(failure_of)?;
         let about = format!(
             "{} MB are copied. For the rest, the daemons of cluster {} stop now; start them again with the new store.",
             report.bytes / 1_000_000,
             moving.cluster
         );
         confirm::typed(&about, &moving.cluster, self.yes)?;
-        report.bytes += moving.finish().await?;
+        report.bytes += moving.finish().await.map_err(failure_of)?;
         report.done = true;
         global.output.print(&report, text)?;
         if global.output == Format::Table {
@@ -168,4 +172,14 @@ fn next(report: &MoveReport) -> String {
         ));
     }
     lines.join("\n")
+}
+
+fn failure_of(error: MoveError) -> Failure {
+    match error {
+        MoveError::Store(error) => store_fault(error),
+        MoveError::Rejected(kind, message, help) => Failure {
+            help: help.map(str::to_owned),
+            ..Failure::new(exit_of(kind), message)
+        },
+    }
 }

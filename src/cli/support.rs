@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_host::WallClock;
 use headwater_host::real::SystemClock;
 use headwater_model::limits::SUPPORT_LOG_FILE_MAX_BYTES;
@@ -14,8 +16,6 @@ use serde_json::{Map, Value, json};
 use crate::cli::global::Global;
 use crate::cli::{daemon, doctor, typed};
 use crate::diagnosis::{self, recent_log};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 use crate::{confirm, output};
 
 /// The sections that the service provides: name, route, content.

@@ -1,14 +1,14 @@
 //! `headwater timeline`: the points in time that can be restored.
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, Timeline as TimelineView, TimelineRange};
 use serde::Serialize;
 
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::{complete, snapshot};
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, seconds, table};
 use crate::restore_point;
 

@@ -5,12 +5,12 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_model::written;
 use headwater_protocol::redact;
 
 use crate::cli::typed;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
 
 /// Longer than any connection string. A larger file must be the wrong one.
 const FILE_MAX_BYTES: u64 = 64 << 10;

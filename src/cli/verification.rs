@@ -1,14 +1,14 @@
 //! `headwater verify restore`: rebuilds a point in time in two ways, as a restore would, and compares the results.
 
 use clap::{Args, Subcommand};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::integrity::{CheckView, VerificationRequest};
 
 use crate::at;
 use crate::cli::deployment_name::Named;
 use crate::cli::{check, complete, snapshot_id};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::Format;
 use crate::restore_point;
 

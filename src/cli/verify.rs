@@ -2,11 +2,11 @@
 //! its former names.
 
 use clap::Subcommand;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 
 use crate::cli::check::{Compared, Past, Stored};
 use crate::cli::verification::Tested;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::Format;
 
 /// Verify that backups are intact and can be restored.

@@ -3,11 +3,10 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use headwater_client::client::Client;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
 use tokio::time::Instant;
-
-use crate::client::Client;
 
 /// After this time, a user at a terminal begins to wonder.
 const ON_TERMINAL_AFTER: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use headwater_actors::Machine;
+use headwater_backup::base::machine::Machine;
 use headwater_config::{MasterKeySource, Settings};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, StoreUri, WrappedKey};

@@ -386,7 +386,17 @@ impl Headwater {
         let log = self.log(role);
         let port = self.port;
         let process = self.daemon()?;
-        process.until_it_listens(port, &log).await
+        process.until_it_listens(port, &log).await?;
+        // A daemon that is stopped while connections wait for its workers logs an error, so this waits for any answer.
+        let answered = async {
+            let mut connection = TcpStream::connect(("127.0.0.1", port)).await?;
+            connection
+                .write_all(b"GET /livez HTTP/1.1\r\nhost: test\r\n\r\n")
+                .await?;
+            connection.read_u8().await
+        };
+        let _ = tokio::time::timeout(std::time::Duration::from_secs(5), answered).await;
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 21] = [
+const CRATES: [(&str, &[&str]); 25] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -27,24 +27,33 @@ const CRATES: [(&str, &[&str]); 21] = [
     ("cluster", &["model", "host"]),
     ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
     (
-        "actors",
+        "backup",
         &[
-            "model", "block", "cluster", "head", "host", "mongo", "oplog", "protocol", "query", "restore", "store",
+            "model", "block", "cluster", "head", "host", "mongo", "oplog", "protocol", "restore", "store",
         ],
     ),
-    ("service", &["model", "actors", "cluster", "host", "protocol"]),
+    ("actors", &["model", "backup", "cluster", "host", "protocol", "store"]),
+    (
+        "api",
+        &[
+            "model", "actors", "backup", "cluster", "config", "host", "mongo", "protocol", "restore", "store",
+        ],
+    ),
+    ("service", &["model", "api", "backup", "cluster", "host", "protocol"]),
+    ("client", &["model", "cluster", "config", "host", "protocol"]),
+    ("notify", &["model", "backup", "client", "config", "host", "protocol"]),
     (
         "simulation",
         &[
-            "model", "actors", "agent", "block", "cluster", "head", "host", "oplog", "protocol", "restore", "service",
-            "store",
+            "model", "agent", "api", "backup", "block", "cluster", "config", "head", "host", "oplog", "protocol",
+            "restore", "service", "store",
         ],
     ),
     (
         "headwater",
         &[
-            "actors", "agent", "cluster", "config", "host", "model", "mongo", "protocol", "query", "restore",
-            "service", "store", "wire",
+            "agent", "api", "backup", "client", "cluster", "config", "host", "model", "mongo", "notify", "protocol",
+            "query", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "xtask"]),
@@ -84,21 +93,18 @@ const FOLDERS: [(&str, Layers); 2] = [
         ],
     ),
     (
-        "actors/src/",
+        "crates/backup/src/",
         &[
             ("base", &[]),
             ("replica_set", &["base"]),
             ("restores", &["base", "replica_set"]),
             ("tasks", &["base", "replica_set", "restores"]),
-            ("runtime", &["base", "replica_set", "tasks"]),
-            ("node", &["base", "replica_set", "restores", "tasks", "runtime"]),
-            ("background", &["base", "node"]),
-            (
-                "api",
-                &["base", "replica_set", "restores", "tasks", "node", "background"],
-            ),
+            ("node", &["base", "replica_set"]),
+            ("catalog", &["base"]),
+            ("notifier", &["base"]),
             ("join", &["node"]),
-            ("recovery", &["base", "replica_set", "background", "join"]),
+            ("recovery", &["base", "replica_set", "catalog", "join"]),
+            ("store_move", &[]),
         ],
     ),
 ];
@@ -106,7 +112,7 @@ const FOLDERS: [(&str, Layers); 2] = [
 /// Frameworks, and the only crates that may use them.
 const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("actix", &["actors"]),
-    ("actix-rt", &["actors", "headwater"]),
+    ("actix-rt", &["headwater"]),
     ("actix-web", &["service", "headwater", "simulation"]),
     ("actix-http", &["service"]),
     ("actix-server", &["service"]),
@@ -119,8 +125,8 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("ring", &["store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),
-    ("clap", &["headwater", "xtask"]),
-    ("anyhow", &["headwater", "testkit", "tests", "xtask"]),
+    ("clap", &["headwater", "simulation", "xtask"]),
+    ("anyhow", &["headwater", "notify", "testkit", "tests", "xtask"]),
     ("indicatif", &["headwater"]),
 ];
 

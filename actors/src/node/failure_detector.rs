@@ -1,279 +1,235 @@
-//! Detects which nodes are lost, as seen from this one. Every node pings every other one all the time, so a new leader
-//! knows at once which nodes are lost. A node that answers pings but whose own requests do not arrive counts as lost,
-//! too: it could not report to the leader what it has done.
-//!
-//! A node whose port refuses connections is lost at once, if a majority of the voters sees that: a firewall may reject
-//! a single caller. So every answer to a ping names the nodes that refuse its sender.
+//! The actor that pings every other node, and stands for election if the leader's port refuses connections. What counts as
+//! lost is decided by [`Sightings`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
+use actix::{Actor, Context, Handler, Message};
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::node::rpc::{self, Pinged, Pong};
+use headwater_backup::node::sightings::Sightings;
+use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
 use headwater_cluster::{NodeId, Program};
-use parking_lot::{Mutex, MutexGuard};
-use tokio::time::Instant;
+use tokio::sync::watch;
 
-use crate::node::rpc::Pong;
+use crate::leader::Leadership;
+use crate::leader::scheduler::HealthChanged;
+use crate::node::membership::Member;
+use crate::tree::{Link, Place, Role, Steps, Supervised};
 
-/// What this node knows of another one.
-#[derive(Debug)]
-struct Seen {
-    last: Instant,
-    /// When its last request arrived.
-    heard: Instant,
-    /// Since when it has answered without a pause.
-    since: Instant,
-    leaving: bool,
-    /// The program that it runs; `None` before it answered.
-    program: Option<Program>,
-    /// Whether its port has refused a connection since its last answer or request.
-    refuses: bool,
-    /// The nodes that refuse its connections, according to its last answer.
-    refused_by: Vec<NodeId>,
+/// How often the other nodes are pinged: eight times before one counts as lost.
+const PING_EVERY: Duration = Duration::from_millis(250);
+/// How long a node may take to answer a ping.
+const PING_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A hint: this node has pinged.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct PingReceived(NodeId);
+
+/// All nodes, as this one sees them.
+pub struct Peers {
+    pub(super) member: Arc<Member>,
+    sightings: watch::Sender<Sightings>,
+    /// Published by the disk monitor.
+    pub(super) own_directories: watch::Sender<Vec<Directory>>,
+    pub(super) detector: Link<FailureDetector>,
 }
 
-#[derive(Debug, Default)]
-struct Inner {
-    nodes: BTreeMap<NodeId, Seen>,
-    beat: Option<Instant>,
-    /// When the last pause of this process began and ended.
-    pause: Option<(Instant, Instant)>,
-}
-
-/// The failure detector of this node.
-#[derive(Debug, Default)]
-pub struct FailureDetector(Mutex<Inner>);
-
-/// The failure detector ticks every 250 ms. If more than this passed since the last tick, in milliseconds, *this*
-/// process was paused, so the others are not blamed for the silence.
-const STOOD_STILL_MS: u64 = 1_000;
-
-impl FailureDetector {
-    /// Records that this process runs. After a pause it cannot know whether the others were silent meanwhile.
-    pub fn on_tick(&self) {
-        self.lock().on_tick(Instant::now());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock()
-    }
-
-    /// Records an answer of a node. If the silence before it lasted `pause_ms` or longer, the node counts as steady
-    /// only from now on.
-    pub fn ping_answered(&self, node: NodeId, pong: &Pong, pause_ms: u64) {
-        let now = Instant::now();
-        let mut inner = self.lock();
-        let seen = inner.nodes.entry(node).or_insert(Seen::now(now));
-        if ms(now - seen.last) >= pause_ms {
-            seen.since = now;
-        }
-        (seen.last, seen.leaving, seen.refuses) = (now, pong.leaving, false);
-        seen.program = Some(pong.program.unwrap_or(Program::FIRST));
-        seen.refused_by.clone_from(&pong.refusing);
-    }
-
-    /// Records that the port of a node refused a connection. A node that has never answered this process may be
-    /// starting together with it, so it gets as much time as a silent one.
-    pub fn ping_refused(&self, node: NodeId) {
-        if let Some(seen) = self.lock().nodes.get_mut(&node).filter(|seen| seen.program.is_some()) {
-            (seen.refuses, seen.since) = (true, Instant::now());
+impl Peers {
+    pub(super) fn new(member: Arc<Member>) -> Peers {
+        let detector = Link::new(&member.ctx.host);
+        Peers {
+            member,
+            sightings: watch::Sender::default(),
+            own_directories: watch::Sender::default(),
+            detector,
         }
     }
 
-    /// The nodes whose ports refuse the connections of this one.
-    pub fn refusing(&self) -> Vec<NodeId> {
-        let inner = self.lock();
-        let refusing = inner.nodes.iter().filter(|(_, seen)| seen.refuses);
-        refusing.map(|(node, _)| *node).collect()
+    /// What the failure detector last published.
+    pub fn sightings(&self) -> watch::Ref<'_, Sightings> {
+        self.sightings.borrow()
     }
 
-    /// The voters whose connections `node` refuses, in ascending order. `None` unless they are a majority, and it also
-    /// refuses this node, `own`.
-    pub fn refused_majority(&self, node: NodeId, own: NodeId, voters: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
-        let inner = self.lock();
-        let last_answer = inner.nodes.get(&node).filter(|seen| seen.refuses)?.last;
-        // A report from before the node's last answer is about an earlier outage.
-        let confirms = |seen: &Seen| seen.last > last_answer && seen.refused_by.contains(&node);
-        let is_refused = |voter: &NodeId| *voter == own || inner.nodes.get(voter).is_some_and(confirms);
-        let refused: Vec<NodeId> = voters.iter().copied().filter(is_refused).collect();
-        (refused.len() > voters.len() / 2).then_some(refused)
-    }
-
-    /// Records a request of a node. If the silence before it lasted `pause_ms` or longer, the node counts as steady
-    /// only from now on.
-    pub fn request_received(&self, node: NodeId, pause_ms: u64) {
-        let now = Instant::now();
-        let mut inner = self.lock();
-        let seen = inner.nodes.entry(node).or_insert(Seen::now(now));
-        if ms(now - seen.heard) >= pause_ms {
-            seen.since = now;
-        }
-        (seen.heard, seen.refuses) = (now, false);
-    }
-
-    /// For how many milliseconds no request of `node` has arrived.
-    pub fn ms_since_last_request(&self, node: NodeId) -> u64 {
-        let now = Instant::now();
-        let mut inner = self.lock();
-        if inner.beat.is_some() {
-            inner.on_tick(now);
-        }
-        inner.nodes.get(&node).map_or(0, |seen| ms(now - seen.heard))
-    }
-
-    /// The earliest time at which a request that was read at `read` may have arrived. One that is read right after a
-    /// pause of this process may have waited since its beginning.
-    pub fn earliest_arrival(&self, read: Instant) -> Instant {
-        let mut inner = self.lock();
-        if inner.beat.is_some() {
-            inner.on_tick(Instant::now());
-        }
-        match inner.pause {
-            Some((began, ended)) if ms(read.saturating_duration_since(ended)) < STOOD_STILL_MS => read.min(began),
-            _ => read,
+    /// Answers the ping of another node.
+    pub fn pong(&self, from: NodeId) -> Pong {
+        self.detector.hint(PingReceived(from));
+        Pong {
+            leaving: self.member.is_leaving(),
+            program: Some(self.member.ctx.tuning.program),
+            directories: self.own_directories.borrow().clone(),
+            refusing: self.sightings().refusing(),
         }
     }
 
-    /// The program of each node, according to its last answer.
-    pub fn programs(&self) -> BTreeMap<NodeId, Program> {
-        let inner = self.lock();
-        let said = inner
-            .nodes
-            .iter()
-            .filter_map(|(node, seen)| Some((*node, seen.program?)));
-        said.collect()
-    }
-
-    /// What this node alone knows of `nodes`. A node that is asked about for the first time counts as having answered now.
-    pub fn of(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, NodeHealth> {
-        let now = Instant::now();
-        let mut inner = self.lock();
-        if inner.beat.is_some() {
-            inner.on_tick(now);
-        }
-        let seen = &mut inner.nodes;
-        nodes
-            .map(|node| {
-                let known = seen.entry(node).or_insert(Seen::now(now));
-                let sight = NodeHealth {
-                    silent_ms: ms(now - known.last.min(known.heard)),
-                    steady_ms: ms(now - known.since),
-                    leaving: known.leaving,
-                    ..NodeHealth::default()
-                };
-                (node, sight)
-            })
-            .collect()
-    }
-}
-
-impl Seen {
-    /// A node that is met for the first time.
-    fn now(now: Instant) -> Seen {
-        Seen {
-            last: now,
-            heard: now,
-            since: now,
-            leaving: false,
-            program: None,
-            refuses: false,
-            refused_by: Vec::new(),
-        }
-    }
-}
-
-impl Inner {
-    fn on_tick(&mut self, now: Instant) {
-        if let Some(last) = self.beat.filter(|last| ms(now - *last) > STOOD_STILL_MS) {
-            self.pause = Some((last, now));
-            self.nodes
-                .values_mut()
-                .for_each(|seen| (seen.last, seen.heard) = (now, now));
-        }
-        self.beat = Some(now);
-    }
-}
-
-fn ms(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    /// The answer of a node that no port refuses, and every answer of Headwater 0.1.0.
-    const PLAIN: &str = r#"{"leaving": false}"#;
-    const REFUSED_BY_3: &str = r#"{"leaving": false, "refusing": [3]}"#;
-
-    fn pong(json: &str) -> Pong {
-        serde_json::from_str(json).unwrap()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_refusal_counts_only_if_a_majority_sees_it_now() {
-        let (sights, [own, other, lost]) = (FailureDetector::default(), [1, 2, 3].map(NodeId));
-        let among = |voters: u64| sights.refused_majority(lost, own, &(1..=voters).map(NodeId).collect());
-        let answer = async |node: NodeId, json: &str| {
-            tokio::time::advance(Duration::from_millis(250)).await;
-            sights.ping_answered(node, &pong(json), 2000);
+    /// The health of every node, including this one's.
+    pub fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
+        let (ctx, seen) = (&self.member.ctx, self.sightings());
+        let voters = ctx.control.voters();
+        let of = |id: NodeId| match id == ctx.node {
+            true => NodeHealth {
+                silent_ms: 0,
+                leaving: self.member.is_leaving(),
+                ..seen.of(id)
+            },
+            false => NodeHealth {
+                refusing: seen.refused_majority(id, ctx.node, &voters).is_some(),
+                ..seen.of(id)
+            },
         };
-        sights.request_received(lost, 2000);
-        sights.ping_refused(lost);
-        answer(other, REFUSED_BY_3).await;
-        assert_eq!((among(3), sights.refusing()), (None, vec![]), "it is starting");
-        answer(lost, PLAIN).await;
-        sights.ping_refused(lost);
-        assert_eq!((among(3), sights.refusing()), (None, vec![lost]), "the report is old");
-        answer(other, PLAIN).await;
-        assert_eq!(among(3), None, "only this node is refused");
-        answer(other, REFUSED_BY_3).await;
-        assert_eq!((among(3), among(4)), (Some(vec![own, other]), None));
-        sights.request_received(lost, 2000);
-        assert_eq!(among(3), None, "it has started again");
-        sights.ping_refused(lost);
-        answer(lost, PLAIN).await;
-        assert_eq!(sights.of([lost].into_iter())[&lost].steady_ms, 250);
-        answer(other, REFUSED_BY_3).await;
-        assert_eq!(among(3), None, "only the other node is refused");
+        ctx.control.state().nodes.keys().map(|id| (*id, of(*id))).collect()
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn silence_grows_and_a_pause_ends_steadiness() {
-        let (sights, node) = (FailureDetector::default(), NodeId(1));
-        let look = || sights.of([node].into_iter())[&node];
-        assert_eq!((look().silent_ms, look().steady_ms), (0, 0));
-        tokio::time::advance(Duration::from_millis(900)).await;
-        assert_eq!(look().silent_ms, 900);
-        sights.ping_answered(node, &pong(r#"{"leaving": true}"#), 1000);
-        assert_eq!(look().silent_ms, 900, "it answers, but does not report");
-        sights.request_received(node, 1000);
-        assert_eq!((look().silent_ms, look().steady_ms, look().leaving), (0, 900, true));
-        tokio::time::advance(Duration::from_millis(1000)).await;
-        assert_eq!(sights.ms_since_last_request(node), 1000);
-        let program = Some(Program::OWN);
-        sights.ping_answered(node, &Pong { program, ..pong(PLAIN) }, 1000);
-        assert_eq!(sights.programs()[&node], Program::OWN);
-        sights.request_received(node, 1000);
-        assert_eq!((look().silent_ms, look().steady_ms, look().leaving), (0, 0, false));
+    /// The programs of the nodes that answer, including this one's.
+    pub fn programs(&self) -> BTreeMap<NodeId, Program> {
+        let (ctx, health) = (&self.member.ctx, self.health());
+        let mut programs = self.sightings().programs();
+        programs.insert(ctx.node, ctx.tuning.program);
+        programs.retain(|id, _| {
+            health
+                .get(id)
+                .is_some_and(|node| !node.is_lost(ctx.tuning.node_timeouts))
+        });
+        programs
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_process_that_stood_still_does_not_blame_the_others() {
-        let (sights, node) = (FailureDetector::default(), NodeId(1));
-        let silent = || sights.of([node].into_iter())[&node].silent_ms;
-        sights.on_tick();
-        assert_eq!(silent(), 0);
-        for _ in 0..12 {
-            tokio::time::advance(Duration::from_millis(250)).await;
-            sights.on_tick();
+    /// The directories that each node writes to, including this one's.
+    pub fn directories(&self) -> BTreeMap<NodeId, Vec<Directory>> {
+        let mut all = self.sightings().directories();
+        all.insert(self.member.ctx.node, self.own_directories.borrow().clone());
+        all
+    }
+}
+
+pub(crate) struct FailureDetector {
+    steps: Steps<Pinging>,
+    peers: Arc<Peers>,
+}
+
+impl Actor for FailureDetector {
+    type Context = Context<Self>;
+}
+
+impl Supervised for FailureDetector {
+    const NAME: &'static str = "failure detector";
+    const ROLE: Role = Role::Vital;
+    type Given = (Arc<Peers>, Arc<Leadership>);
+    type Work = Pinging;
+
+    async fn build((peers, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let pinging = Pinging {
+            peers: peers.clone(),
+            leadership,
+            pings: FuturesUnordered::new(),
+            election: FuturesUnordered::new(),
+            unfit: Vec::new(),
+        };
+        Ok(FailureDetector {
+            steps: Steps::new(pinging, place),
+            peers,
+        })
+    }
+
+    fn steps(&mut self) -> &mut Steps<Pinging> {
+        &mut self.steps
+    }
+}
+
+impl Handler<PingReceived> for FailureDetector {
+    type Result = ();
+
+    fn handle(&mut self, PingReceived(from): PingReceived, _: &mut Context<Self>) {
+        let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
+        self.peers
+            .sightings
+            .send_modify(|seen| seen.request_received(from, lost_ms));
+    }
+}
+
+pub(crate) struct Pinging {
+    peers: Arc<Peers>,
+    leadership: Arc<Leadership>,
+    pings: FuturesUnordered<LocalBoxFuture<'static, (NodeId, Option<Pinged>)>>,
+    /// The one attempt to replace the leader that may be in progress.
+    election: FuturesUnordered<LocalBoxFuture<'static, ()>>,
+    /// The nodes that were lost or leaving at the last look.
+    unfit: Vec<NodeId>,
+}
+
+impl Pinging {
+    fn record(&mut self, peer: NodeId, pinged: Option<Pinged>) {
+        let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
+        self.peers.sightings.send_modify(|seen| match pinged {
+            Some(Pinged::Answered(pong)) => seen.ping_answered(peer, &pong, lost_ms),
+            Some(Pinged::Refused) => seen.ping_refused(peer),
+            None => {}
+        });
+        self.tell_scheduler();
+        self.replace_refusing_leader();
+    }
+
+    fn tell_scheduler(&mut self) {
+        let (mut health, timeouts) = (self.peers.health(), self.peers.member.ctx.tuning.node_timeouts);
+        health.retain(|_, node| node.leaving || node.is_lost(timeouts));
+        if !health.keys().eq(&self.unfit) {
+            self.unfit = health.into_keys().collect();
+            self.leadership.scheduler.hint(HealthChanged);
         }
-        assert_eq!(silent(), 3000, "it ran all the time");
-        tokio::time::advance(Duration::from_millis(5000)).await;
-        assert_eq!(silent(), 0, "it was paused");
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
-        assert_eq!(sights.earliest_arrival(now), now - 5 * second);
-        assert_eq!(sights.earliest_arrival(now + second), now + second);
+    }
+
+    /// Stands for election if the leader's port refuses a majority. Only the last node of that majority does so.
+    fn replace_refusing_leader(&mut self) {
+        let (member, control) = (&self.peers.member, self.peers.member.ctx.control.clone());
+        let voters = control.voters();
+        if let Some(leader) = control.leader()
+            && let Some(refused) = self
+                .peers
+                .sightings()
+                .refused_majority(leader, member.ctx.node, &voters)
+            && refused.last() == Some(&member.ctx.node)
+            && !member.is_leaving()
+            && self.election.is_empty()
+        {
+            tracing::warn!(%leader, "the leader's port refuses connections: this node stands for election");
+            let election = async move {
+                control.replace_leader(leader, &refused[..voters.len() / 2]).await;
+                // The election needs a moment to show, and a second one would disturb it.
+                tokio::time::sleep(PING_EVERY).await;
+            };
+            self.election.push(election.boxed_local());
+        }
+    }
+}
+
+impl Work for Pinging {
+    /// Pings every node, and takes the answers that arrive until the next round.
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let ctx = &self.peers.member.ctx;
+        let (state, own) = (ctx.control.state(), ctx.node);
+        self.peers
+            .sightings
+            .send_modify(|seen| seen.on_tick(state.nodes.keys().copied()));
+        for peer in state.nodes.keys().copied().filter(|peer| *peer != own) {
+            let transport = ctx.control.transport();
+            let ping = async move { (peer, rpc::ping(&*transport, own, peer, PING_PATIENCE).await) };
+            self.pings.push(ping.boxed_local());
+        }
+        self.tell_scheduler();
+        let mut next_round = std::pin::pin!(tokio::time::sleep(PING_EVERY));
+        loop {
+            tokio::select! {
+                biased;
+                // First, so that a pause of this process is noticed before the pings that it let time out.
+                () = &mut next_round => return Ok(NextStep::DONE),
+                Some((peer, pinged)) = self.pings.next() => self.record(peer, pinged),
+                Some(()) = self.election.next() => {}
+            }
+        }
     }
 }

@@ -1,165 +1,244 @@
-//! The life of this node in its cluster: it registers, gets its vote, follows the control state, pings the other nodes,
-//! and leaves.
+//! The actor that makes this process a member of its cluster: it registers, gets its vote and registers its API keys, and then
+//! follows the addresses of the other nodes.
 //!
-//! A process that starts asks for new epochs first (`StartNode`). So the store refuses the former process of this node
-//! before the new one begins to work.
+//! A process that starts asks for new epochs first (`StartNode`). So the store rejects the former process of this node before
+//! the new one begins to work.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headwater_cluster::{Command, NodeId, Response, State};
+use actix::{Actor, AsyncContext, Context, Handler};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::submit::submit;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::node::rpc::{PeerRequest, ask};
+use headwater_cluster::{Addresses, Command, Control, NodeId, ReplicaSet, Response};
+use headwater_model::Epoch;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
-use crate::base::submit::submit;
-use crate::node::Node;
-use crate::node::rpc::{self, PeerRequest, Pinged, ask};
+use crate::node::Duties;
+use crate::node::supervisor::NodeSupervisor;
+use crate::tree::{ControlChanged, Link, Place, Role, Steps, Supervised};
 
-/// How often the control state is read if no change is signalled.
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
-/// How often the other nodes are pinged.
-const PING_EVERY: Duration = Duration::from_millis(250);
-/// How long a node may take to answer a ping.
-const PING_PATIENCE: Duration = Duration::from_secs(2);
-const AGAIN: Duration = Duration::from_millis(200);
+/// The pause before the cluster is asked again. Mostly it has no leader yet, and an election takes a few times as long.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// How often the addresses are read without a hint. A node that has moved is unreachable until then.
+const ADDRESSES_EVERY: Duration = Duration::from_secs(1);
 
-/// Starts the tasks of this file. They end when the node is dropped.
-pub fn spawn(node: &Arc<Node>) {
-    let host = node.ctx.host.clone();
-    drop(host.spawn(join_cluster(Arc::downgrade(node))));
-    drop(host.spawn(follow(Arc::downgrade(node))));
-    drop(host.spawn(probe_peers(Arc::downgrade(node))));
+/// This process as a member of its cluster.
+pub struct Member {
+    pub(crate) ctx: NodeContext,
+    /// A random number that distinguishes this process from all earlier ones of this node.
+    start: u64,
+    /// This process was given only epochs above this one. Not known before the leader has answered the start.
+    floor: OnceLock<Epoch>,
+    has_keys: AtomicBool,
+    leaving: AtomicBool,
+    removed: AtomicBool,
+    pub(super) supervisor: Link<NodeSupervisor>,
 }
 
-/// Registers this process with the leader. Afterwards the control state of this node is at least as new as the leader's was.
-pub async fn begin(node: &Node) -> Result<(), Refusal> {
-    let control = &node.ctx.control;
-    let state = control.state();
-    if state.cluster.is_empty() && control.is_leader() {
-        let mut nodes: BTreeMap<NodeId, String> = control.members();
-        if let Some(address) = &node.ctx.tuning.address {
-            nodes.insert(node.id(), address.clone());
-        }
-        let cluster = node.ctx.tuning.cluster.clone();
-        submit(control, Command::BeginCluster { cluster, nodes }).await?;
-    }
-    // The leader that admits a node also removes the node that had this address before. It may have crashed between the
-    // two, so ask again while the old one is listed.
-    if !control.voters().contains(&node.id()) || replaces_lost_node(node) {
-        rejoin(node).await?;
-    }
-    confirm(node).await
-}
-
-/// Whether another node is listed at this node's address: an earlier one, which has lost its disk.
-fn replaces_lost_node(node: &Node) -> bool {
-    let state = node.ctx.control.state();
-    let Some(own) = state.nodes.get(&node.id()) else {
-        return false;
-    };
-    let mut others = state.nodes.iter();
-    others.any(|(id, other)| *id != node.id() && other.address == own.address)
-}
-
-/// Reports the start of this process, as in [`begin`]. Called again, it only brings the control state of this node up to date.
-pub async fn confirm(node: &Node) -> Result<(), Refusal> {
-    let state = node.ctx.control.state();
-    let known = state.nodes.get(&node.id()).map(|known| known.address.clone());
-    let start = Command::StartNode {
-        node: node.id(),
-        start: node.start,
-        address: node.ctx.tuning.address.clone().or(known).unwrap_or_default(),
-    };
-    match submit(&node.ctx.control, start).await? {
-        Response::Started { floor } => {
-            let _ = node.floor.set(floor);
-            Ok(())
-        }
-        other => Err(Refusal::new(
-            RefusalKind::Internal,
-            format!("unexpected answer {other:?}"),
-        )),
-    }
-}
-
-/// Asks every known node for a vote, since a node that has just joined does not know the leader.
-async fn rejoin(node: &Node) -> Result<(), Refusal> {
-    let state = node.ctx.control.state();
-    let known = state.nodes.keys().copied().chain(node.ctx.tuning.seeds.iter().copied());
-    let mut last = Refusal::new(RefusalKind::Unavailable, "no other node is known");
-    for peer in known.filter(|peer| *peer != node.id()) {
-        let question = PeerRequest::Enter(node.id());
-        let transport = node.ctx.control.transport();
-        match ask::<Accepted>(transport.as_ref(), peer, &question, &[], Duration::from_secs(20)).await {
-            Ok(Accepted {}) => return Ok(()),
-            Err(refusal) => last = refusal,
+impl Member {
+    pub(super) fn new(ctx: NodeContext) -> Member {
+        Member {
+            start: ctx.host.entropy.number().max(1),
+            floor: OnceLock::new(),
+            has_keys: AtomicBool::new(false),
+            leaving: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
+            supervisor: Link::new(&ctx.host),
+            ctx,
         }
     }
-    Err(last)
-}
 
-async fn join_cluster(node: Weak<Node>) {
-    let mut said = String::new();
-    while let Some(node) = node.upgrade() {
-        if node.floor.get().is_some() {
-            return;
+    /// Whether this process owns the replica set: its epoch was given to this process, and not to an earlier one of the
+    /// same node.
+    pub(crate) fn owns(&self, record: &ReplicaSet) -> bool {
+        !self.is_removed()
+            && record.node == self.ctx.node
+            && self.floor.get().is_some_and(|floor| record.epoch > *floor)
+    }
+
+    /// Whether the leader has answered the start of this process.
+    pub fn is_registered(&self) -> bool {
+        self.floor.get().is_some()
+    }
+
+    /// Makes this a process that never owns anything, and reads every replica set from the store.
+    pub fn only_read(&self) {
+        self.floor.get_or_init(|| Epoch(u64::MAX));
+    }
+
+    /// Whether [`Member::only_read`] was called.
+    pub fn only_reads(&self) -> bool {
+        self.floor.get() == Some(&Epoch(u64::MAX))
+    }
+
+    /// Records that the process is about to end.
+    pub fn leave(&self) {
+        self.leaving.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst)
+    }
+
+    /// Records that this node was removed from the cluster.
+    pub fn remove(&self) {
+        self.removed.store(true, Ordering::SeqCst);
+        self.supervisor.hint(ControlChanged);
+    }
+
+    /// Whether this node was removed from the cluster.
+    pub fn is_removed(&self) -> bool {
+        self.removed.load(Ordering::SeqCst)
+    }
+
+    /// Registers this process and its API keys, unless that is done. The keys are registered only once, so that one that a
+    /// user has revoked stays so.
+    pub async fn join(&self, duties: &Duties) -> Result<(), Refusal> {
+        if !self.is_registered() {
+            self.begin().await?;
+            tracing::info!(node = %self.ctx.node, "this node is part of the cluster");
         }
-        match begin(&node).await {
-            Ok(()) => tracing::info!(node = %node.id(), "this node is part of the cluster"),
-            Err(refusal) if refusal.message != said => {
-                tracing::warn!(node = %node.id(), "not part of the cluster yet: {}", refusal.message);
-                said = refusal.message;
+        if !self.has_keys.load(Ordering::SeqCst) {
+            (duties.admit_keys)().await?;
+            self.has_keys.store(true, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    /// Registers this process with the leader. Afterwards the control state of this node is at least as new as the leader's was.
+    async fn begin(&self) -> Result<(), Refusal> {
+        let control = &self.ctx.control;
+        let state = control.state();
+        if state.cluster.is_empty() && control.is_leader() {
+            let mut nodes: BTreeMap<NodeId, String> = control.members();
+            if let Some(address) = &self.ctx.tuning.address {
+                nodes.insert(self.ctx.node, address.clone());
             }
-            Err(_) => {}
+            let cluster = self.ctx.tuning.cluster.clone();
+            submit(control, Command::BeginCluster { cluster, nodes }).await?;
         }
-        drop(node);
-        tokio::time::sleep(AGAIN).await;
+        // The leader that admits a node also removes the node that had this address before. It may have crashed between the
+        // two, so ask again while the old one is listed.
+        if !control.voters().contains(&self.ctx.node) || self.replaces_lost_node() {
+            self.rejoin().await?;
+        }
+        self.confirm().await
+    }
+
+    /// Whether another node is listed at this node's address: an earlier one, which has lost its disk.
+    fn replaces_lost_node(&self) -> bool {
+        let state = self.ctx.control.state();
+        let Some(own) = state.nodes.get(&self.ctx.node) else {
+            return false;
+        };
+        let mut others = state.nodes.iter();
+        others.any(|(id, other)| *id != self.ctx.node && other.address == own.address)
+    }
+
+    /// Reports the start of this process, as in [`Member::begin`]. Called again, it only brings the control state of this node up to date.
+    pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
+        let state = self.ctx.control.state();
+        let known = state.nodes.get(&self.ctx.node).map(|known| known.address.clone());
+        let start = Command::StartNode {
+            node: self.ctx.node,
+            start: self.start,
+            address: self.ctx.tuning.address.clone().or(known).unwrap_or_default(),
+        };
+        match submit(&self.ctx.control, start).await? {
+            Response::Started { floor } => {
+                if self.floor.set(floor).is_ok() {
+                    self.supervisor.hint(ControlChanged);
+                }
+                Ok(())
+            }
+            other => Err(Refusal::new(
+                RefusalKind::Internal,
+                format!("unexpected answer {other:?}"),
+            )),
+        }
+    }
+
+    /// Asks every known node for a vote, since a node that has just joined does not know the leader.
+    async fn rejoin(&self) -> Result<(), Refusal> {
+        let state = self.ctx.control.state();
+        let known = state.nodes.keys().copied().chain(self.ctx.tuning.seeds.iter().copied());
+        let mut last = Refusal::new(RefusalKind::Unavailable, "no other node is known");
+        for peer in known.filter(|peer| *peer != self.ctx.node) {
+            let question = PeerRequest::Enter(self.ctx.node);
+            let transport = self.ctx.control.transport();
+            match ask::<Accepted>(transport.as_ref(), peer, &question, &[], Duration::from_secs(20)).await {
+                Ok(Accepted {}) => return Ok(()),
+                Err(refusal) => last = refusal,
+            }
+        }
+        Err(last)
     }
 }
 
-async fn follow(node: Weak<Node>) {
-    let Some(mut changes) = node.upgrade().map(|node| node.ctx.control.watch()) else {
-        return;
-    };
-    // Every new owner gets a new epoch. Other changes are too frequent for a look at all replica sets.
-    let ownership = |state: &State| (state.last_epoch, state.replica_sets.len());
-    while let Some(node) = node.upgrade() {
-        let followed = ownership(&changes.borrow_and_update());
-        node.follow().await;
-        drop(node);
-        // Check again after a change, or after some time.
-        let _ = tokio::time::timeout(FOLLOW_EVERY, changes.wait_for(|state| ownership(state) != followed)).await;
-        if changes.has_changed().is_err() {
-            tokio::time::sleep(FOLLOW_EVERY).await;
-        }
+pub(crate) struct Membership {
+    steps: Steps<Joining>,
+    addresses: Addresses,
+    control: Control,
+}
+
+impl Actor for Membership {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        // Beside the steps, which need the addresses.
+        ctx.run_interval(ADDRESSES_EVERY, |membership, _| {
+            membership.addresses.follow(&membership.control)
+        });
     }
 }
 
-async fn probe_peers(node: Weak<Node>) {
-    while let Some(strong) = node.upgrade() {
-        strong.failure_detector.on_tick();
-        let others = strong.ctx.control.state();
-        for peer in others.nodes.keys().copied().filter(|peer| *peer != strong.id()) {
-            drop(strong.ctx.host.spawn(ping(node.clone(), peer)));
-        }
-        drop(strong);
-        tokio::time::sleep(PING_EVERY).await;
+impl Supervised for Membership {
+    const NAME: &'static str = "membership";
+    const ROLE: Role = Role::Patient;
+    type Given = (Arc<Member>, Duties);
+    type Work = Joining;
+
+    async fn build((member, duties): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let (addresses, control) = (duties.addresses.clone(), member.ctx.control.clone());
+        addresses.follow(&control);
+        Ok(Membership {
+            steps: Steps::new(Joining { member, duties }, place),
+            addresses,
+            control,
+        })
+    }
+
+    fn steps(&mut self) -> &mut Steps<Joining> {
+        &mut self.steps
     }
 }
 
-async fn ping(node: Weak<Node>, peer: NodeId) {
-    let Some((transport, own)) = node.upgrade().map(|node| (node.ctx.control.transport(), node.id())) else {
-        return;
-    };
-    let pinged = rpc::ping(transport.as_ref(), own, peer, PING_PATIENCE).await;
-    let Some(node) = node.upgrade() else { return };
-    match pinged {
-        Some(Pinged::Answered(pong)) => {
-            let lost_ms = node.ctx.tuning.node_timeouts.lost_ms;
-            node.failure_detector.ping_answered(peer, &pong, lost_ms);
-            node.disks.report(peer, pong.directories);
-        }
-        Some(Pinged::Refused) => node.failure_detector.ping_refused(peer),
-        None => {}
+impl Handler<ControlChanged> for Membership {
+    type Result = ();
+
+    fn handle(&mut self, _: ControlChanged, _: &mut Context<Self>) {
+        self.addresses.follow(&self.control);
+    }
+}
+
+pub(crate) struct Joining {
+    member: Arc<Member>,
+    duties: Duties,
+}
+
+impl Work for Joining {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(match self.member.join(&self.duties).await {
+            Ok(()) => NextStep::Idle,
+            Err(refusal) => NextStep::Retry(
+                ASK_AGAIN_AFTER,
+                format!("not part of the cluster yet: {}", refusal.message),
+            ),
+        })
     }
 }

@@ -1,109 +1,108 @@
-//! One node: the replica sets that it owns with their supervisors, the other nodes as it sees them, and the agents that
-//! it has heard from.
+//! The actors that every node runs, and [`Node`], by which requests reach them.
 
-mod agents;
-pub mod checkpoints;
-pub mod disks;
+pub mod agent_registry;
+mod certificate_reloader;
+mod disk_monitor;
 pub mod failure_detector;
-mod leader;
-mod membership;
-mod ownership;
-pub mod rpc;
-pub mod sharding;
-mod source_trials;
-mod start;
-pub mod store_conditions;
+pub mod membership;
+mod pulse;
+pub mod store_guard;
+mod supervisor;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use actix::{Addr, Arbiter};
-use headwater_cluster::checkpoints::Stage;
-use headwater_cluster::{NodeId, ReplicaSet};
-use headwater_model::{DeploymentName, Epoch, ReplicaSetId, SnapshotId};
-use headwater_protocol::agent::OrdersRequest;
-use headwater_store::health::StoreHealth;
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use futures::future::BoxFuture;
+use headwater_backup::base::context::NodeContext;
+use headwater_cluster::Addresses;
+use headwater_cluster::alerts::AlertInputs;
+use headwater_host::Lane;
+use headwater_host::real::TlsAcceptor;
+use headwater_protocol::agent::Refusal;
+use headwater_store::objects::Objects;
 
-use crate::base::context::NodeContext;
-use crate::base::timings::Timings;
-use crate::node::disks::Disks;
-use crate::node::failure_detector::FailureDetector;
-use crate::node::source_trials::Trials;
-use crate::replica_set::ReplicaSetContext;
-use crate::restores::past::answer::PastReads;
-use crate::runtime::supervisor::Supervisor;
+use crate::deployment::ownership::Ownership;
+use crate::leader::Leadership;
+use crate::tree::{Child, Link, Place, Subject, Supervised};
+use agent_registry::Agents;
+use failure_detector::Peers;
+use membership::Member;
+use pulse::Pulse;
+use store_guard::StoreStatus;
+use supervisor::NodeSupervisor;
 
-/// An agent that asked this node for orders.
-#[derive(Clone, Debug)]
-pub struct KnownAgent {
-    /// Its request, which says what it is and where it runs.
-    pub request: OrdersRequest,
-    /// When its last request arrived.
-    pub heard: Instant,
-    /// Since when it cannot find the replica set of a deployment, by this node's clock in milliseconds.
-    pub faults_since: BTreeMap<DeploymentName, i64>,
-}
-
-struct Running {
-    set: Arc<ReplicaSetContext>,
-    epoch: Epoch,
-    supervisor: Addr<Supervisor>,
-}
-
-/// One node of the cluster.
+/// The handles of a node's actors. They outlive restarts, and show what the actors last published. Cheap to clone.
+#[derive(Clone)]
 pub struct Node {
-    /// The parts that every replica set needs.
+    /// The parts that everything needs.
     pub ctx: NodeContext,
-    /// Shows which nodes answer.
-    pub failure_detector: FailureDetector,
-    /// Whether the store answers and has space, judging by this node's requests.
-    pub(crate) store_health: Arc<StoreHealth>,
-    /// Since when the store has neither this cluster's claim nor its catalogs.
-    pub(crate) store_emptied: Mutex<Option<Instant>>,
-    /// The durations of this node's requests to the store.
-    pub(crate) store_timings: Timings,
-    /// The directories of all nodes.
-    pub(crate) disks: Disks,
-    /// A random number that distinguishes this process from all earlier ones of this node.
-    pub(crate) start: u64,
-    /// This process was given only epochs above this one. Not known before the leader has answered the start.
-    pub(crate) floor: OnceLock<Epoch>,
-    /// Whether the process is about to end.
-    pub(crate) leaving: AtomicBool,
-    /// Whether this node was removed from the cluster.
-    pub(crate) removed: AtomicBool,
-    /// Locked while this node, as the leader, gives a node its vote or removes it. Otherwise a node that starts during
-    /// its removal could get its vote back.
-    pub(crate) membership: tokio::sync::Mutex<()>,
-    /// Since when this node has been the leader.
-    pub(crate) leading: Mutex<Option<Instant>>,
-    /// The open checkpoints that this node sees as the leader, and since when.
-    pub(crate) open_checkpoints: Mutex<OpenCheckpoints>,
-    /// The connection strings that agents try while this node is the leader.
-    pub(crate) trials: Trials,
-    /// The places and the open instants of requests that read the past.
-    pub(crate) past_reads: PastReads,
-    arbiters: Vec<Arbiter>,
-    running: Mutex<BTreeMap<ReplicaSetId, Running>>,
-    agents: Mutex<BTreeMap<String, KnownAgent>>,
+    /// This process as a member of its cluster.
+    pub member: Arc<Member>,
+    /// All nodes, as this one sees them.
+    pub peers: Arc<Peers>,
+    /// The agents that it has heard from.
+    pub agents: Arc<Agents>,
+    /// The state of the store.
+    pub store: Arc<StoreStatus>,
+    /// Whether it leads.
+    pub leadership: Arc<Leadership>,
+    /// The replica sets that it owns.
+    pub ownership: Arc<Ownership>,
+    /// The root of the tree.
+    pub tree: Arc<Place>,
+}
+
+/// A call into the layer above the actors.
+pub type Upcall<T> = Arc<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>;
+
+/// What only the actors of a running daemon need.
+#[derive(Clone)]
+pub struct Duties {
+    /// The addresses of the other nodes, to keep up to date.
+    pub addresses: Addresses,
+    /// The stores besides the blockstore, whose claims are renewed.
+    pub separate_stores: Vec<Arc<dyn Objects>>,
+    /// The certificate to reload.
+    pub tls: Option<TlsAcceptor>,
+    /// Registers the API keys of this node.
+    pub admit_keys: Upcall<Result<(), Refusal>>,
+    /// Collects the state of all backups of the cluster.
+    pub survey: Upcall<AlertInputs>,
 }
 
 impl Node {
-    /// The number of this node.
-    pub fn id(&self) -> NodeId {
-        self.ctx.node
+    /// A node whose actors do not run yet. It owns nothing until it has registered with its cluster.
+    pub fn new(ctx: NodeContext) -> Node {
+        let member = Arc::new(Member::new(ctx.clone()));
+        let leadership = Arc::new(Leadership::new(member.clone()));
+        Node {
+            peers: Arc::new(Peers::new(member.clone())),
+            agents: Arc::new(Agents::new(leadership.clone())),
+            store: Arc::new(StoreStatus::new(ctx.clone())),
+            ownership: Arc::new(Ownership::new(member.clone())),
+            tree: Place::new(
+                &ctx.host,
+                &ctx.tuning.metrics,
+                NodeSupervisor::NAME,
+                NodeSupervisor::ROLE,
+                Subject::Node,
+            ),
+            leadership,
+            member,
+            ctx,
+        }
     }
 
-    /// Whether this process owns the replica set: its epoch was given to this process, and not to an earlier one of the
-    /// same node.
-    pub fn owns(&self, record: &ReplicaSet) -> bool {
-        let present = !self.removed.load(Ordering::SeqCst);
-        present && record.node == self.id() && self.floor.get().is_some_and(|floor| record.epoch > *floor)
+    /// Starts the tree. It runs until the result is dropped.
+    pub fn run(&self, duties: Duties) -> Child {
+        self.tree
+            .clone()
+            .occupy(Lane::Control, &self.member.supervisor, (self.clone(), duties))
     }
 }
 
-/// The stage of each open checkpoint, and since when the leader has seen it there.
-pub type OpenCheckpoints = BTreeMap<(DeploymentName, SnapshotId), (Stage, Instant)>;
+impl Place {
+    /// Lets the liveness of the node depend on the caller's thread, until the result is dropped.
+    pub fn watch_this_thread(&self, ctx: &NodeContext) -> Child {
+        self.supervise::<Pulse>(Lane::Here, Subject::Node, &Link::new(&ctx.host), ctx.host.clone())
+    }
+}

@@ -150,6 +150,7 @@ fn around(
 ) -> Option<(Incarnation, Optime, Optime)> {
     match (known, found) {
         (Some((incarnation, after, until)), Some((other, from, to))) if incarnation == other => {
+            tracing::trace!(target: "mark", "integrity: a segment was found damaged again");
             Some((incarnation, after.min(from), until.max(to)))
         }
         (known, found) => found.or(known),

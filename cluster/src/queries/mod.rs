@@ -1,6 +1,7 @@
 //! Functions that read the state.
 
 pub mod catalog;
+mod changes;
 pub mod checkpoints;
 pub mod deployments;
 pub mod holds;

@@ -81,6 +81,7 @@ impl Members {
     /// Completes a change that has begun.
     pub(crate) async fn finish_membership_change(&self) {
         if self.is_between_two() {
+            tracing::trace!(target: "mark", "raft: an open change of the members was finished");
             let settled = self.change(self.raft.change_membership(self.voters(), false));
             if let Err(error) = settled.await {
                 tracing::info!(%error, "a change of the members is not complete yet");

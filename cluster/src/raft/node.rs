@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::{ExitReason, Host, Kv};
+use headwater_host::{ExitReason, Host, Kv, TaskEnded};
 use headwater_model::limits;
 use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy};
@@ -84,8 +84,15 @@ impl Node {
             held: None,
             disk,
         };
-        // Runs until the last handle is dropped.
-        drop(host.spawn(within(host, task.run())));
+        // Runs until the last handle is dropped. It cannot be rebuilt, since it has the only mailbox.
+        let (proposer, exit) = (host.spawn(within(host, task.run())), host.exit.clone());
+        drop(host.spawn(async move {
+            if let Err(TaskEnded::Panicked(text)) = proposer.await {
+                exit.exit(ExitReason::Defect(format!(
+                    "the task that submits commands panicked: {text}"
+                )));
+            }
+        }));
         Ok(Node {
             mailbox: sender,
             members,

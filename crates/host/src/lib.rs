@@ -13,6 +13,7 @@ pub mod entropy;
 pub mod exit;
 pub mod flush_limit;
 pub mod kv;
+pub mod lanes;
 pub mod memory;
 pub mod real;
 pub mod spawn;
@@ -28,6 +29,7 @@ pub use entropy::Entropy;
 pub use exit::{Exit, ExitReason};
 pub use flush_limit::FlushLimit;
 pub use kv::{Kv, KvError, Op, Pair};
+pub use lanes::{Lane, Lanes};
 pub use spawn::{Spawn, Task, TaskEnded};
 pub use transport::{Serve, Transport, TransportError};
 
@@ -42,6 +44,8 @@ pub struct Host {
     pub blocking: Arc<dyn Blocking>,
     /// Starts tasks, which may move between threads.
     pub spawn: Arc<dyn Spawn>,
+    /// Starts actors, which stay on one thread.
+    pub lanes: Arc<dyn Lanes>,
     /// Ends the process.
     pub exit: Arc<dyn Exit>,
 }
@@ -57,6 +61,7 @@ impl Host {
             entropy: Arc::new(real::OsEntropy),
             blocking: tasks.clone(),
             spawn: tasks,
+            lanes: Arc::new(real::Threads::default()),
             exit: Arc::new(real::ProcessExit),
         })
     }
@@ -68,6 +73,14 @@ impl Host {
         F::Output: Send + 'static,
     {
         spawn::spawn(self.spawn.as_ref(), future)
+    }
+
+    /// Starts a future that stays on the thread of its lane; `make` is called there.
+    pub fn spawn_local<F>(&self, lane: Lane, make: impl FnOnce() -> F + Send + 'static) -> Task<()>
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        spawn::spawn_local(self.lanes.as_ref(), lane, make)
     }
 
     /// Runs `work` where it may block, and returns its result. A panic in `work` continues in the caller.

@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::channel::oneshot;
-use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt};
+use futures::future::{AbortHandle, AbortRegistration, Abortable, BoxFuture, FutureExt};
+
+use crate::lanes::{Lane, Lanes};
 
 /// A runtime for tasks. Callable from any thread.
 pub trait Spawn: Send + Sync {
@@ -61,19 +63,49 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    let (sender, result) = oneshot::channel();
-    let (abort, registration) = AbortHandle::new_pair();
-    let task = Abortable::new(AssertUnwindSafe(future).catch_unwind(), registration).map(move |end| {
-        let answer = match end {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(panic)) => Err(TaskEnded::Panicked(panic_text(panic.as_ref()))),
-            Err(_) => Err(TaskEnded::Aborted),
+    let (task, observer) = Observer::new();
+    spawn.start(observer.run(future).boxed());
+    task
+}
+
+/// Starts the future that `make` returns on a lane, and returns its handle.
+pub(crate) fn spawn_local<F>(lanes: &dyn Lanes, lane: Lane, make: impl FnOnce() -> F + Send + 'static) -> Task<()>
+where
+    F: Future<Output = ()> + 'static,
+{
+    let (task, observer) = Observer::new();
+    lanes.start(lane, Box::new(|| observer.run(async { make().await }).boxed_local()));
+    task
+}
+
+/// The other end of a [`Task`].
+struct Observer<T> {
+    abort: AbortRegistration,
+    result: oneshot::Sender<Result<T, TaskEnded>>,
+}
+
+impl<T> Observer<T> {
+    fn new() -> (Task<T>, Observer<T>) {
+        let (sender, result) = oneshot::channel();
+        let (abort, registration) = AbortHandle::new_pair();
+        let observer = Observer {
+            abort: registration,
+            result: sender,
         };
-        // This fails if the handle was dropped, which is allowed.
-        let _ = sender.send(answer);
-    });
-    spawn.start(task.boxed());
-    Task { abort, result }
+        (Task { abort, result }, observer)
+    }
+
+    fn run(self, future: impl Future<Output = T>) -> impl Future<Output = ()> {
+        Abortable::new(AssertUnwindSafe(future).catch_unwind(), self.abort).map(move |end| {
+            let answer = match end {
+                Ok(Ok(value)) => Ok(value),
+                Ok(Err(panic)) => Err(TaskEnded::Panicked(panic_text(panic.as_ref()))),
+                Err(_) => Err(TaskEnded::Aborted),
+            };
+            // This fails if the handle was dropped, which is allowed.
+            let _ = self.result.send(answer);
+        })
+    }
 }
 
 /// The message of a panic.

@@ -11,6 +11,7 @@
 //! It is a crate of its own because agent and service share it and neither may depend on the other.
 
 pub mod access;
+pub mod actors;
 pub mod admin;
 pub mod agent;
 pub mod comparison;

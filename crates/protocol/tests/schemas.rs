@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
     RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery, Timeline,
@@ -47,6 +48,7 @@ fn schemas() -> Map<String, Value> {
             AddDeployment,
             ChangeSource,
             DeleteSnapshotQuery,
+            ActorsQuery,
             TakeSnapshotQuery,
             SnapshotChange,
             ScheduleChange,
@@ -95,6 +97,7 @@ fn schemas() -> Map<String, Value> {
             AlertView,
             ChannelTest,
             ClusterView,
+            NodeActors,
             Diagnosis,
             NodeReport,
             CallerView,

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use actix_web::http::header;
 use actix_web::{HttpRequest, web};
-use headwater_actors::Backup;
-use headwater_actors::access::Principal;
+use headwater_api::Api;
+use headwater_api::access::Principal;
 use headwater_model::DeploymentName;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
@@ -22,7 +22,7 @@ const KEY_MAX_BYTES: usize = 512;
 #[derive(Clone)]
 pub(crate) struct Authorized {
     pub(crate) http: HttpRequest,
-    pub(crate) backup: web::Data<Backup>,
+    pub(crate) api: web::Data<Api>,
     /// The key's name, role and deployments.
     pub(crate) caller: Principal,
 }
@@ -60,16 +60,16 @@ impl Authorized {
 pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> Result<Authorized, ApiError> {
     let header = http.headers().get(header::AUTHORIZATION);
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
-    let backup = http.app_data::<web::Data<Backup>>().ok_or_else(ApiError::not_wired)?;
-    backup.ready()?;
-    let caller = backup.bearer(key).ok_or_else(ApiError::unknown_key)?;
+    let api = http.app_data::<web::Data<Api>>().ok_or_else(ApiError::not_wired)?;
+    api.cluster.ready()?;
+    let caller = api.access.bearer(key).ok_or_else(ApiError::unknown_key)?;
     let named = http.match_info().get("name").or(http.match_info().get("deployment"));
     if let Err(fault) = permit(&caller, right, named) {
         audit::log_denied(&caller, action, http.path(), &fault);
         return Err(fault);
     }
-    let backup = backup.clone();
-    Ok(Authorized { http, backup, caller })
+    let api = api.clone();
+    Ok(Authorized { http, api, caller })
 }
 
 /// Checks that a key has the right, and that it is for the deployment that the path names.

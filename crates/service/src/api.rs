@@ -41,7 +41,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 #[rustfmt::skip]
 fn without_key() -> Vec<Endpoint> {
     vec![
-        Endpoint::without_key("/livez", "text/plain", "Answers as long as the process runs.", probes::livez),
+        Endpoint::without_key("/livez", "text/plain", "Answers with status 200 unless an actor or a thread of the daemon is stuck, and then with 503.", probes::livez),
         Endpoint::without_key("/readyz", "text/plain", "Answers with status 200 when the daemon can serve requests, otherwise with 503.", probes::readyz),
         Endpoint::without_key("/metrics", "text/plain", "Metrics in the text format of Prometheus.", probes::metrics),
         Endpoint::without_key("/api/v1/openapi.json", "application/json", "This API as an OpenAPI document.", console::openapi),

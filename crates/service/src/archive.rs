@@ -7,7 +7,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, stream};
-use headwater_actors::ArchiveStream;
+use headwater_backup::base::archive::ArchiveStream;
 
 use crate::endpoint::{Content, Output};
 
@@ -60,7 +60,7 @@ fn pieces(archive: ArchiveStream) -> impl Stream<Item = Result<Bytes, Interrupte
 #[cfg(test)]
 mod tests {
     use actix_web::{App, HttpServer, web};
-    use headwater_actors::archive::pipe;
+    use headwater_backup::base::archive::pipe;
     use headwater_protocol::agent::{Refusal, RefusalKind};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -77,6 +77,7 @@ mod tests {
 
     async fn served(end: web::Data<End>) -> HttpResponse {
         let (writer, stream) = pipe(4);
+        #[expect(clippy::disallowed_methods, reason = "it ends with the answer to one request")]
         actix_web::rt::spawn(async move {
             for piece in [&b"first"[..], b"", b"second"] {
                 writer.write(Bytes::from_static(piece)).await.unwrap();

@@ -2,8 +2,8 @@
 //! control state; the log of this process has them, too (target `audit`).
 
 use actix_web::HttpMessage;
-use headwater_actors::access::Principal;
-use headwater_actors::auditing::{AuditOutcome, AuditTicket};
+use headwater_api::access::Principal;
+use headwater_api::audit::{AuditOutcome, AuditTicket};
 use headwater_model::DeploymentName;
 
 use crate::access::Authorized;
@@ -39,7 +39,8 @@ pub(crate) async fn begin(request: Authorized, action: &'static str) -> Result<E
     let deployment = request.deployment().ok();
     let path = request.http.path();
     let begun = request
-        .backup
+        .api
+        .access
         .begin_audit(&request.caller, action, path, deployment.clone())
         .await?;
     Ok(Entry {
@@ -77,7 +78,7 @@ impl Entry {
             restore: details.restore,
             outcome,
         };
-        self.request.backup.end_audit(self.begun, became).await;
+        self.request.api.access.end_audit(self.begun, became).await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! The Backup HTTP Service: the agent's ingest, the user's API, the console, probes and metrics.
 //!
-//! It has no state and decides nothing: it checks the key, reads the body within a limit, calls [`Backup`], and turns the result
+//! It has no state and decides nothing: it checks the key, reads the body within a limit, calls [`Api`], and turns the result
 //! into HTTP.
 //!
 //! * `api`: the endpoints and their handlers, by subject; `endpoint`: what an endpoint is, and how its handler is called.
@@ -31,9 +31,11 @@ mod probes;
 mod request_id;
 mod server;
 
+use std::sync::Arc;
+
 use actix_web::http::Method;
 use actix_web::{HttpRequest, Resource, middleware, web};
-use headwater_actors::Backup;
+use headwater_api::Api;
 
 pub use internal::PeerEndpoint;
 pub use server::{Listen, serve};
@@ -46,12 +48,14 @@ use request_id::RequestIds;
 
 /// Creates a function that adds all routes, and the state that they share, to an application. Call this once in a process, and
 /// use the function for the application of every worker.
-pub fn wiring(backup: Backup, door: PeerEndpoint) -> impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static {
-    let (backup, door) = (web::Data::new(backup), web::Data::new(door));
+pub fn wiring(api: Arc<Api>, door: PeerEndpoint) -> impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static {
+    let (api, door) = (web::Data::from(api), web::Data::new(door));
     let (frames, callers) = (web::Data::<FrameBudget>::default(), web::Data::<BodyBudget>::default());
     let request_ids = web::Data::<RequestIds>::default();
     move |cfg| {
-        cfg.app_data(backup.clone())
+        cfg.app_data(api.clone())
+            // The application lives as long as its worker.
+            .app_data(api.cluster.watch_this_thread())
             .app_data(door.clone())
             .app_data(frames.clone())
             .app_data(callers.clone())
@@ -101,9 +105,9 @@ async fn no_such_place(req: HttpRequest) -> Result<String, ApiError> {
     Err(ApiError::no_such_place(req.path()))
 }
 
-/// The engine that answers this request.
-fn backup(req: &HttpRequest) -> Result<&Backup, ApiError> {
-    req.app_data::<web::Data<Backup>>()
+/// The services that answer this request.
+fn services(req: &HttpRequest) -> Result<&Api, ApiError> {
+    req.app_data::<web::Data<Api>>()
         .map(|data| data.get_ref())
         .ok_or_else(ApiError::not_wired)
 }

@@ -3,20 +3,23 @@
 
 use actix_web::{HttpRequest, HttpResponse};
 
-use crate::backup;
 use crate::endpoint::Answer;
+use crate::services;
 
-pub(crate) async fn livez(_: HttpRequest) -> HttpResponse {
-    text("live\n".to_owned())
+pub(crate) async fn livez(http: HttpRequest) -> Answer<HttpResponse> {
+    if let Ok(api) = services(&http) {
+        api.cluster.live()?;
+    }
+    Ok(text("live\n".to_owned()))
 }
 
 pub(crate) async fn readyz(http: HttpRequest) -> Answer<HttpResponse> {
-    backup(&http)?.ready()?;
+    services(&http)?.cluster.ready()?;
     Ok(text("ready\n".to_owned()))
 }
 
 pub(crate) async fn metrics(http: HttpRequest) -> Answer<HttpResponse> {
-    let metrics = backup(&http)?.metrics().await + &memory();
+    let metrics = services(&http)?.metrics.metrics().await + &memory();
     Ok(HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(metrics))

@@ -3,13 +3,14 @@
 use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_http::HttpService;
 use actix_service::{IntoServiceFactory, ServiceFactoryExt, fn_service, map_config};
 use actix_web::App;
 use actix_web::dev::AppConfig;
-use headwater_actors::Backup;
+use headwater_api::Api;
 use headwater_host::real::TlsAcceptor;
 
 use crate::accept::accept;
@@ -39,12 +40,12 @@ pub struct Listen {
 /// Serves until `stop` resolves, then finishes the requests in progress and returns. Fails if the address is not available.
 /// `door` is for calls of other daemons.
 pub async fn serve(
-    backup: Backup,
+    api: Arc<Api>,
     door: PeerEndpoint,
     listen: Listen,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let wiring = crate::wiring(backup, door);
+    let wiring = crate::wiring(api, door);
     let Listen { at, socket, tls } = listen;
     let secured = tls.is_some();
     let builder = actix_server::Server::build()

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use headwater_client::client::{Client, next_piece};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::admin::Position;
 use headwater_protocol::past::PastLine;
 use indicatif::ProgressBar;
@@ -9,9 +12,6 @@ use serde::Serialize;
 
 use super::printable;
 use crate::cli::deployment_name::Named;
-use crate::client::{Client, next_piece};
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, bytes};
 use crate::restore_point::position_here;
 
@@ -97,7 +97,7 @@ impl Answer {
     async fn line(&mut self) -> Outcome<PastLine> {
         loop {
             if let Some(line) = self.lines.pop_front() {
-                return serde_json::from_slice(&line).map_err(|e| crate::client::unreadable(&e));
+                return serde_json::from_slice(&line).map_err(|e| headwater_client::client::unreadable(&e));
             }
             let Some(chunk) = next_piece(&mut self.response).await? else {
                 return Err(Failure::new(Exit::Unreachable, "the answer is incomplete").help("run the command again"));

@@ -2,6 +2,8 @@
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_model::Ts;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
@@ -14,8 +16,6 @@ use super::{Limits, printable, quoted, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, pairs, table};
 
 /// Search the stored oplog for changes.

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{CollectionDiff, DiffRequest, DocumentDiff, PastLine};
 use serde_json::json;
@@ -13,8 +15,6 @@ use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id, typed, uri};
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, print, table};
 
 /// Not the variable of restores and rewinds: their target would be taken for the source.

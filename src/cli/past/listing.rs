@@ -2,10 +2,10 @@
 
 use std::io::{ErrorKind, Write};
 
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use serde_json::Value;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::Format;
 
 /// Results on standard output: lines of text, or one JSON document that begins with their list. After a failure that

@@ -11,14 +11,14 @@ pub mod rewind;
 pub mod versions;
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_config::quantity;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::ReadOptions;
 
 use crate::cli::deployment_name::Named;
 use crate::cli::snapshot_id;
-use crate::client::Client;
-use crate::failure::Outcome;
 
 /// The limits of a request.
 #[derive(Clone, Debug, Args)]

@@ -1,6 +1,9 @@
 //! `headwater query`: finds documents as they were at a point in time.
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use serde_json::json;
@@ -12,9 +15,6 @@ use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id};
-use crate::client::Client;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, aligned, print};
 
 /// Documents in a table without `--limit`: about a screen.

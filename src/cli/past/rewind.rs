@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{Operation, PastLine, RewindRequest, RewindView};
@@ -15,10 +18,7 @@ use super::{Limits, quoted, resolved};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id, typed, uri};
-use crate::client::Client;
 use crate::confirm;
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
 use crate::output::{Format, pairs};
 
 const URI: uri::Names = uri::Names {

@@ -1,6 +1,8 @@
 //! `headwater history`: lists the versions of one document.
 
 use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{DocumentVersion, PastLine, VersionsRequest};
 use serde_json::json;
@@ -13,8 +15,6 @@ use super::{Limits, columns, printable, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
-use crate::client::Client;
-use crate::failure::Outcome;
 use crate::output::{Format, print};
 use crate::restore_point::position_here;
 

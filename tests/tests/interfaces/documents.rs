@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use headwater_model::DeploymentName;
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
+use headwater_protocol::actors::NodeActors;
 use headwater_protocol::admin::{
     AddDeployment, AgentView, ChangeSource, ClusterView, DeploymentView, EncryptionView, NodeView, Position, Range,
     ReplicaSetStatus, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView,
@@ -215,6 +216,7 @@ pub fn all() -> Result<Vec<Document>> {
         read::<CallerView>("Caller")?,
         read::<Overview>("Overview")?,
         read::<Namespaces>("Namespaces")?,
+        read::<NodeActors>("NodeActors")?,
         read::<Diagnosis>("Diagnosis")?,
         read::<NodeReport>("NodeReport")?,
         answer("SourceChanged", &changed_sources()?),

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 71] = [
+pub const ROUTES: [(&str, &str, &str); 72] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -55,6 +55,7 @@ pub const ROUTES: [(&str, &str, &str); 71] = [
     ("GET /api/v1/access/log", "", "list of Deed"),
     ("GET /api/v1/openapi.json", "", "a description of the API"),
     ("GET /api/v1/overview", "?limit, ?offset, ?search", "Overview"),
+    ("GET /api/v1/cluster/actors", "?deployment", "list of NodeActors"),
     ("GET /api/v1/doctor", "", "list of Diagnosis"),
     ("GET /api/v1/support", "", "list of NodeReport"),
     ("GET /api/v1/access/caller", "", "Caller"),

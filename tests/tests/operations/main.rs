@@ -1,5 +1,6 @@
 //! What operators rely on: `doctor`, support bundles, recovery kits, systemd, Kubernetes and monitoring.
 
+mod actors;
 mod doctor;
 mod kubernetes;
 mod monitoring;

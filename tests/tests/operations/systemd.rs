@@ -1,5 +1,7 @@
 //! Daemon and agent speak systemd's protocol. `cargo xtask check-package boot` runs them under a real systemd.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -52,4 +54,30 @@ async fn readiness_liveness_and_the_stop_are_reported() -> Result<()> {
         receive(&socket, "STOPPING=1").await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_watchdog_is_not_fed_while_the_service_takes_no_request() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let name = env.path().join("notify").display().to_string();
+    let socket = UnixDatagram::bind(&name)?;
+    let mut headwater = env.headwater()?.with_env("NOTIFY_SOCKET", &name);
+    headwater.start_daemon().await?;
+    receive(&socket, "WATCHDOG=1").await?;
+    // More connections than the service accepts, each with a request whose answer leaves it open.
+    rlimit::increase_nofile_limit(4096)?;
+    let mut held = Vec::new();
+    for _ in 0..1100 {
+        let mut connection = TcpStream::connect(("127.0.0.1", headwater.port()))?;
+        connection.write_all(b"GET /readyz HTTP/1.1\r\nhost: test\r\n\r\n")?;
+        held.push(connection);
+    }
+    let message = until("the status to say so", || async {
+        let mut message = [0; 1024];
+        let length = socket.recv(&mut message).unwrap_or(0);
+        Ok(Some(str::from_utf8(&message[..length])?.to_owned()).filter(|text| text.contains("STATUS=not live")))
+    });
+    ensure!(!message.await?.contains("WATCHDOG"));
+    drop(held);
+    receive(&socket, "WATCHDOG=1").await
 }

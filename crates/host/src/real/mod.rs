@@ -19,6 +19,6 @@ pub use exit::ProcessExit;
 pub use open_files::{open_files_limit, raise_open_files};
 pub use private::{keep_private, warn_of_open};
 pub use sled_kv::SledKv;
-pub use tasks::{NoRuntime, TokioTasks};
+pub use tasks::{NoRuntime, Threads, TokioTasks};
 pub use text_file::{read_pem, read_text};
 pub use tls::{Secured, TlsAcceptor, TlsError, use_ring};

@@ -4,7 +4,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -14,9 +13,6 @@ use tokio::net::TcpStream;
 
 /// An accepted TLS connection.
 pub type Secured = tokio_rustls::server::TlsStream<TcpStream>;
-
-/// How often the files are checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Makes *ring* the cryptography of every TLS connection of this process. Call it before an HTTP client is built:
 /// clients take the provider from the process's default. Calling it again changes nothing.
@@ -98,35 +94,16 @@ impl TlsAcceptor {
         tokio_rustls::TlsAcceptor::from(config).accept(stream).await
     }
 
-    /// Checks the files for changes, and never returns. An unusable pair changes nothing: while certificate and key are
-    /// being replaced, one is there before the other.
-    pub async fn follow(self) {
-        let mut last_reported = String::new();
-        loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
-            match self.reload_if_changed() {
-                Ok(true) => tracing::info!(cert = %self.0.cert.display(), "using a new certificate"),
-                Ok(false) => last_reported.clear(),
-                Err(error) => {
-                    let message = error.to_string();
-                    if message != last_reported {
-                        tracing::warn!("still using the previous certificate: {message}");
-                        last_reported = message;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Loads the files if they changed; returns whether they did. They are small, so reading them here is not worth a
-    /// thread.
-    fn reload_if_changed(&self) -> Result<bool, TlsError> {
+    /// Loads the files if they changed, and returns whether they did. An unusable pair changes nothing: while certificate and
+    /// key are being replaced, one is there before the other. The files are small, so reading them is not worth a thread.
+    pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let pems = (read(&self.0.cert)?, read(&self.0.key)?);
         if pems == self.present().pems {
             return Ok(false);
         }
         let config = config(&self.0.cert, &self.0.key, &pems)?;
         *self.0.present.lock() = Loaded { pems, config };
+        tracing::info!(cert = %self.0.cert.display(), "using a new certificate");
         Ok(true)
     }
 

@@ -4,7 +4,7 @@
 //! of its answer.
 
 use bytes::Bytes;
-use headwater_actors::PeerRequest;
+use headwater_backup::node::rpc::PeerRequest;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::agent::{Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollReply};
 use serde::de::DeserializeOwned;
@@ -32,7 +32,7 @@ async fn orders(request: Authorized, mut orders: OrdersRequest) -> Answer<Orders
     let caller = &request.caller;
     orders.faults.retain(|fault| caller.covers(&fault.deployment));
     orders.scope.clone_from(&caller.scope);
-    Ok(request.backup.orders(orders).await?)
+    Ok(request.api.ingest.orders(orders).await?)
 }
 
 /// Handles a call with JSON, which the owner of the replica set answers.
@@ -64,5 +64,5 @@ async fn ask_owner<Out: DeserializeOwned>(
 ) -> Answer<Out> {
     let deployment = DeploymentName::new(request.parameter("deployment"))?;
     let set = ReplicaSetId::new(deployment, request.parameter("set"))?;
-    Ok(request.backup.call_of_agent(&set, call(set.clone()), frame).await?)
+    Ok(request.api.ingest.call_of_agent(&set, call(set.clone()), frame).await?)
 }

@@ -22,7 +22,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn alerts(request: Authorized) -> Answer<Vec<AlertView>> {
-    let mut views = request.backup.alerts().await?;
+    let mut views = request.api.alerts.alerts().await?;
     views.retain(|view| request.caller.covers_subject(&view.subject));
     Ok(views)
 }
@@ -33,7 +33,8 @@ async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertVie
         ..Details::default()
     });
     let known = request
-        .backup
+        .api
+        .alerts
         .alerts()
         .await?
         .into_iter()
@@ -41,20 +42,20 @@ async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertVie
     if known.is_some_and(|view| !request.caller.covers_subject(&view.subject)) {
         return Err(ApiError::other_scope("that"));
     }
-    Ok(request.backup.acknowledge(&alert.id, &alert.comment).await?)
+    Ok(request.api.alerts.acknowledge(&alert.id, &alert.comment).await?)
 }
 
 async fn test_channels(request: Authorized) -> Answer<Vec<ChannelTest>> {
-    Ok(request.backup.test_channels().await?)
+    Ok(request.api.alerts.test_channels().await?)
 }
 
 async fn overview(request: Authorized, page: Query<Page>) -> Answer<Overview> {
     let status = status(request.clone()).await?;
-    Ok(request.backup.overview(&status, &page.0)?)
+    Ok(request.api.status.overview(&status, &page.0)?)
 }
 
 async fn status(request: Authorized) -> Answer<Status> {
-    let mut status = request.backup.status().await?;
+    let mut status = request.api.status.status().await?;
     let caller = &request.caller;
     status.replica_sets.retain(|set| caller.covers(set.name.deployment()));
     status.deployments.retain(|deployment| caller.covers(&deployment.name));

@@ -1,15 +1,17 @@
 //! The nodes of the cluster.
 
+use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::ClusterView;
 
 use crate::access::Authorized;
-use crate::endpoint::{Answer, Endpoint, delete, get, post};
+use crate::endpoint::{Answer, Endpoint, Query, delete, get, post};
 use crate::permissions::Permission::{Administer, View};
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
         get("/api/v1/cluster", View, "cluster status", "Shows the nodes of the cluster.", cluster),
+        get("/api/v1/cluster/actors", View, "cluster actors", "Shows the supervision tree of every node.", actors),
         delete("/api/v1/cluster/nodes/{id}", Administer, "cluster remove", "Removes a node from the cluster permanently.", remove),
         post("/api/v1/cluster/nodes/{id}/drain", Administer, "cluster drain", "Moves all replica sets away from a node.", drain),
         post("/api/v1/cluster/nodes/{id}/add", Administer, "cluster add", "Lets a drained node own replica sets again.", add),
@@ -17,21 +19,38 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn cluster(request: Authorized) -> Answer<ClusterView> {
-    let mut view = request.backup.cluster();
+    let mut view = request.api.cluster.cluster();
     for node in &mut view.nodes {
         node.replica_sets.retain(|set| request.caller.covers(set.deployment()));
     }
     Ok(view)
 }
 
+async fn actors(request: Authorized, query: Query<ActorsQuery>) -> Answer<Vec<NodeActors>> {
+    let (only, caller) = (query.0.deployment, &request.caller);
+    only.iter().try_for_each(|name| request.require(name))?;
+    let mut nodes = request.api.cluster.actors(only).await?;
+    for node in &mut nodes {
+        node.actors
+            .retain(|actor| actor.deployment.as_ref().is_none_or(|name| caller.covers(name)));
+        // The error of an actor of the whole node may name any deployment.
+        let shared = node
+            .actors
+            .iter_mut()
+            .filter(|actor| actor.deployment.is_none() && !caller.scope.is_empty());
+        shared.for_each(|actor| (actor.last_error, actor.last_error_at) = (None, None));
+    }
+    Ok(nodes)
+}
+
 async fn remove(request: Authorized) -> Answer<ClusterView> {
-    Ok(request.backup.remove_node(request.number("id", "node")?).await?)
+    Ok(request.api.cluster.remove_node(request.number("id", "node")?).await?)
 }
 
 async fn drain(request: Authorized) -> Answer<ClusterView> {
-    Ok(request.backup.drain(request.number("id", "node")?, true).await?)
+    Ok(request.api.cluster.drain(request.number("id", "node")?, true).await?)
 }
 
 async fn add(request: Authorized) -> Answer<ClusterView> {
-    Ok(request.backup.drain(request.number("id", "node")?, false).await?)
+    Ok(request.api.cluster.drain(request.number("id", "node")?, false).await?)
 }

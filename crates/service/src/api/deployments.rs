@@ -27,7 +27,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn deployments(request: Authorized) -> Answer<Vec<DeploymentView>> {
-    let mut views = request.backup.deployments().await?;
+    let mut views = request.api.deployments.deployments().await?;
     views.retain(|view| request.caller.covers(&view.name));
     Ok(views)
 }
@@ -38,20 +38,28 @@ async fn add_deployment(request: Authorized, deployment: AddDeployment) -> Answe
         deployment: Some(deployment.name.clone()),
         ..Details::default()
     });
-    Ok(request.backup.add_deployment(deployment).await?)
+    Ok(request.api.deployments.add_deployment(deployment).await?)
 }
 
 async fn deployment(request: Authorized) -> Answer<DeploymentView> {
-    Ok(request.backup.deployment(&request.deployment()?).await?)
+    Ok(request.api.deployments.deployment(&request.deployment()?).await?)
 }
 
 async fn remove_deployment(request: Authorized) -> Answer<Accepted> {
-    request.backup.remove_deployment(&request.deployment()?).await?;
+    request
+        .api
+        .deployments
+        .remove_deployment(&request.deployment()?)
+        .await?;
     Ok(Accepted {})
 }
 
 async fn change_source(request: Authorized, change: ChangeSource) -> Answer<SourceChanged> {
-    Ok(request.backup.change_source(&request.deployment()?, change).await?)
+    Ok(request
+        .api
+        .deployments
+        .change_source(&request.deployment()?, change)
+        .await?)
 }
 
 /// Handles a change of a deployment that is a single command and needs no decision.
@@ -61,17 +69,25 @@ fn change(command: fn(DeploymentName) -> Command) -> impl Handler<NoInput, Deplo
 
 async fn submit(request: Authorized, command: fn(DeploymentName) -> Command) -> Answer<DeploymentView> {
     let name = request.deployment()?;
-    Ok(request.backup.change_deployment(&name, command(name.clone())).await?)
+    Ok(request
+        .api
+        .deployments
+        .change_deployment(&name, command(name.clone()))
+        .await?)
 }
 
 async fn resync(request: Authorized) -> Answer<DeploymentView> {
-    Ok(request.backup.resync_deployment(&request.deployment()?).await?)
+    Ok(request
+        .api
+        .deployments
+        .resync_deployment(&request.deployment()?)
+        .await?)
 }
 
 async fn rewrap(request: Authorized) -> Answer<Rewrapped> {
-    Ok(request.backup.rewrap_key(&request.deployment()?).await?)
+    Ok(request.api.deployments.rewrap_key(&request.deployment()?).await?)
 }
 
 async fn timeline(request: Authorized) -> Answer<Timeline> {
-    Ok(request.backup.timeline(&request.deployment()?).await?)
+    Ok(request.api.status.timeline(&request.deployment()?).await?)
 }

@@ -15,9 +15,9 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn diagnose(request: Authorized) -> Answer<Vec<Diagnosis>> {
-    Ok(request.backup.diagnose().await)
+    Ok(request.api.diagnosis.diagnose().await)
 }
 
 async fn reports(request: Authorized) -> Answer<Vec<NodeReport>> {
-    Ok(request.backup.reports().await)
+    Ok(request.api.diagnosis.reports().await)
 }

@@ -17,19 +17,19 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn holds(request: Authorized) -> Answer<HoldsView> {
-    Ok(request.backup.holds(&request.deployment()?).await?)
+    Ok(request.api.holds.holds(&request.deployment()?).await?)
 }
 
 async fn place_hold(request: Authorized, hold: HoldRequest) -> Answer<HoldsView> {
-    Ok(request.backup.place_hold(&request.deployment()?, hold).await?)
+    Ok(request.api.holds.place_hold(&request.deployment()?, hold).await?)
 }
 
 async fn release_hold(request: Authorized) -> Answer<HoldsView> {
     let number = request.number("number", "hold")?;
-    Ok(request.backup.release_hold(&request.deployment()?, number).await?)
+    Ok(request.api.holds.release_hold(&request.deployment()?, number).await?)
 }
 
 async fn expect_purges(request: Authorized, purges: ExpectedPurges) -> Answer<HoldsView> {
     let deployment = request.deployment()?;
-    Ok(request.backup.expect_purges(&deployment, purges.patterns).await?)
+    Ok(request.api.holds.expect_purges(&deployment, purges.patterns).await?)
 }

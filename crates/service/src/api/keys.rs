@@ -33,7 +33,7 @@ async fn caller(request: Authorized) -> Answer<CallerView> {
 }
 
 async fn list(request: Authorized) -> Answer<Vec<KeyView>> {
-    Ok(request.backup.keys())
+    Ok(request.api.access.keys())
 }
 
 async fn create(request: Authorized, key: CreateKey) -> Answer<CreatedKey> {
@@ -41,15 +41,15 @@ async fn create(request: Authorized, key: CreateKey) -> Answer<CreatedKey> {
         about: Some(format!("key {}, {}", key.name, key.role)),
         ..Details::default()
     });
-    Ok(request.backup.create_key(key).await?)
+    Ok(request.api.access.create_key(key).await?)
 }
 
 async fn revoke(request: Authorized) -> Answer<Accepted> {
     let name = KeyName::new(request.parameter("key"))?;
-    request.backup.revoke_key(&name).await?;
+    request.api.access.revoke_key(&name).await?;
     Ok(Accepted {})
 }
 
 async fn log(request: Authorized) -> Answer<Vec<AuditView>> {
-    Ok(request.backup.audit_entries())
+    Ok(request.api.access.audit_entries())
 }

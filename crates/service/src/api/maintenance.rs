@@ -20,37 +20,44 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn grooms(request: Authorized) -> Answer<Vec<GroomView>> {
-    Ok(request.backup.grooms(&request.deployment()?).await?)
+    Ok(request.api.schedules.grooms(&request.deployment()?).await?)
 }
 
 async fn run_groom(request: Authorized, groom: GroomRequest) -> Answer<Vec<GroomView>> {
-    Ok(request.backup.run_groom(&request.deployment()?, groom).await?)
+    Ok(request.api.schedules.run_groom(&request.deployment()?, groom).await?)
 }
 
 async fn check_status(request: Authorized, query: Query<CheckQuery>) -> Answer<CheckStatus> {
     let set = query.0.replica_set;
     Ok(request
-        .backup
+        .api
+        .verification
         .check_status(&request.deployment()?, set.as_deref())
         .await?)
 }
 
 async fn start_check(request: Authorized, check: CheckRequest) -> Answer<CheckView> {
-    Ok(request.backup.start_check(&request.deployment()?, &check).await?)
+    Ok(request
+        .api
+        .verification
+        .start_check(&request.deployment()?, &check)
+        .await?)
 }
 
 async fn check(request: Authorized, query: Query<CheckQuery>) -> Answer<CheckView> {
     let number = request.number("number", "check")?;
     let set = query.0.replica_set;
     Ok(request
-        .backup
+        .api
+        .verification
         .check(&request.deployment()?, set.as_deref(), number)
         .await?)
 }
 
 async fn start_verification(request: Authorized, verification: VerificationRequest) -> Answer<CheckView> {
     Ok(request
-        .backup
+        .api
+        .verification
         .start_verification(&request.deployment()?, &verification)
         .await?)
 }

@@ -2,7 +2,7 @@
 //! and the control state is not encrypted.
 
 use actix_web::HttpResponse;
-use headwater_actors::ArchiveStream;
+use headwater_backup::base::archive::ArchiveStream;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, ScanRequest, VersionsRequest,
 };
@@ -60,27 +60,29 @@ fn audit_read(request: &Authorized, namespaces: &str) {
 
 async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {
     audit_read(&request, &body.namespace);
-    Ok(Lines(request.backup.query(&request.deployment()?, body).await?))
+    Ok(Lines(request.api.past.query(&request.deployment()?, body).await?))
 }
 
 async fn definitions(request: Authorized, body: DefinitionsRequest) -> Answer<Archive> {
     audit_read(&request, "the list of collections");
-    Ok(Archive(request.backup.definitions(&request.deployment()?, body).await?))
+    Ok(Archive(
+        request.api.past.definitions(&request.deployment()?, body).await?,
+    ))
 }
 
 async fn scan(request: Authorized, body: ScanRequest) -> Answer<Archive> {
     audit_read(&request, &body.namespace);
-    Ok(Archive(request.backup.scan(&request.deployment()?, body).await?))
+    Ok(Archive(request.api.past.scan(&request.deployment()?, body).await?))
 }
 
 async fn changes(request: Authorized, body: ChangesRequest) -> Answer<Lines> {
     audit_read(&request, &body.namespaces.join(", "));
-    Ok(Lines(request.backup.changes(&request.deployment()?, body).await?))
+    Ok(Lines(request.api.past.changes(&request.deployment()?, body).await?))
 }
 
 async fn versions(request: Authorized, body: VersionsRequest) -> Answer<Lines> {
     audit_read(&request, &body.namespace);
-    Ok(Lines(request.backup.versions(&request.deployment()?, body).await?))
+    Ok(Lines(request.api.past.versions(&request.deployment()?, body).await?))
 }
 
 async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
@@ -97,7 +99,7 @@ async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
     } else {
         audit_read(&request, &namespaces);
     }
-    Ok(Lines(request.backup.diff(&request.deployment()?, body).await?))
+    Ok(Lines(request.api.past.diff(&request.deployment()?, body).await?))
 }
 
 async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
@@ -106,5 +108,5 @@ async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
         &request,
         format!("began {action} {} on {}", body.namespace, redact::hosts(&body.uri)),
     );
-    Ok(Lines(request.backup.rewind(&request.deployment()?, body).await?))
+    Ok(Lines(request.api.past.rewind(&request.deployment()?, body).await?))
 }

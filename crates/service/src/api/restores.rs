@@ -26,7 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 
 /// The restore that the path names, if the key is for its deployment.
 async fn find_restore(request: &Authorized) -> Result<RestoreView, ApiError> {
-    let view = request.backup.restore(request.number("id", "restore")?).await?;
+    let view = request.api.restores.restore(request.number("id", "restore")?).await?;
     request.require(view.plan.replica_set.deployment())?;
     Ok(view)
 }
@@ -40,12 +40,13 @@ fn add_restore_to_audit(request: &Authorized, view: &RestoreView, about: String)
 }
 
 async fn namespaces(request: Authorized, body: NamespacesRequest) -> Answer<Namespaces> {
-    Ok(request.backup.namespaces(&request.deployment()?, &body).await?)
+    Ok(request.api.restores.namespaces(&request.deployment()?, &body).await?)
 }
 
 async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestorePlanView> {
     let mut plan = request
-        .backup
+        .api
+        .restores
         .plan_restore(&request.deployment()?, &body.restore)
         .await?;
     let listed = plan.namespaces.len().min(body.limit.unwrap_or(usize::MAX));
@@ -57,7 +58,11 @@ async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestoreP
 }
 
 async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<RestoreView> {
-    let view = request.backup.start_restore(&request.deployment()?, order).await?;
+    let view = request
+        .api
+        .restores
+        .start_restore(&request.deployment()?, order)
+        .await?;
     request.add_to_audit(Details {
         restore: Some(view.id),
         ..Details::default()
@@ -66,7 +71,7 @@ async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<Resto
 }
 
 async fn restores(request: Authorized) -> Answer<Vec<RestoreView>> {
-    let mut views = request.backup.restores().await?;
+    let mut views = request.api.restores.restores().await?;
     views.retain(|view| request.caller.covers(view.plan.replica_set.deployment()));
     Ok(views)
 }
@@ -78,18 +83,18 @@ async fn restore(request: Authorized) -> Answer<RestoreView> {
 async fn cancel_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
     add_restore_to_audit(&request, &view, format!("restore {}", view.id));
-    Ok(request.backup.cancel_restore(view.id).await?)
+    Ok(request.api.restores.cancel_restore(view.id).await?)
 }
 
 async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
     add_restore_to_audit(&request, &view, format!("restore {}", view.id));
-    Ok(request.backup.resume_restore(view.id).await?)
+    Ok(request.api.restores.resume_restore(view.id).await?)
 }
 
 async fn restore_archive(request: Authorized) -> Answer<Archive> {
     let view = find_restore(&request).await?;
-    let archive = request.backup.archive(view.id).await?;
+    let archive = request.api.restores.archive(view.id).await?;
     add_restore_to_audit(&request, &view, format!("the archive of restore {} is sent", view.id));
     Ok(Archive(archive))
 }

@@ -28,41 +28,50 @@ fn snapshot_id(request: &Authorized) -> Result<SnapshotId, ApiError> {
 }
 
 async fn snapshots(request: Authorized) -> Answer<Vec<SnapshotView>> {
-    Ok(request.backup.snapshots(&request.deployment()?).await?)
+    Ok(request.api.snapshots.snapshots(&request.deployment()?).await?)
 }
 
 async fn take_snapshot(request: Authorized, query: Query<TakeSnapshotQuery>) -> Answer<SnapshotView> {
     Ok(request
-        .backup
+        .api
+        .snapshots
         .take_snapshot(&request.deployment()?, query.0.current)
         .await?)
 }
 
 async fn snapshot(request: Authorized) -> Answer<SnapshotView> {
     let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
-    Ok(request.backup.snapshot(&deployment, &id).await?)
+    Ok(request.api.snapshots.snapshot(&deployment, &id).await?)
 }
 
 async fn change_snapshot(request: Authorized, change: SnapshotChange) -> Answer<SnapshotView> {
     let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
-    Ok(request.backup.change_snapshot(&deployment, &id, change).await?)
+    Ok(request.api.schedules.change_snapshot(&deployment, &id, change).await?)
 }
 
 async fn delete_snapshot(request: Authorized, query: Query<DeleteSnapshotQuery>) -> Answer<Accepted> {
     let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
-    request.backup.delete_snapshot(&deployment, &id, query.0.force).await?;
+    request
+        .api
+        .snapshots
+        .delete_snapshot(&deployment, &id, query.0.force)
+        .await?;
     Ok(Accepted {})
 }
 
 async fn schedule(request: Authorized, query: Query<ScheduleQuery>) -> Answer<ScheduleView> {
     let deployment = request.deployment()?;
     let Some(change) = query.0.change else {
-        return Ok(request.backup.schedule(&deployment).await?);
+        return Ok(request.api.schedules.schedule(&deployment).await?);
     };
     let change = serde_json::from_str(&change).map_err(Refusal::invalid)?;
-    Ok(request.backup.try_schedule(&deployment, change).await?)
+    Ok(request.api.schedules.try_schedule(&deployment, change).await?)
 }
 
 async fn set_schedule(request: Authorized, change: ScheduleChange) -> Answer<ScheduleView> {
-    Ok(request.backup.set_schedule(&request.deployment()?, change).await?)
+    Ok(request
+        .api
+        .schedules
+        .set_schedule(&request.deployment()?, change)
+        .await?)
 }

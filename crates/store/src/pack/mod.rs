@@ -377,6 +377,7 @@ impl Blocks for PackStore {
             },
             read => read?,
         };
+        self.inner.state().figures.blocks_read += 1;
         self.inner.cache().insert(id, raw.clone());
         Ok(raw)
     }

@@ -57,6 +57,8 @@ pub struct State {
     pub(super) lost: BTreeSet<BlockId>,
     /// Damaged blocks that reads came across, with their packs.
     pub(super) read_errors: Vec<(BlockId, String)>,
+    /// Changes whenever one is added to them.
+    pub(super) read_failed: tokio::sync::watch::Sender<()>,
 }
 
 /// How many of the damaged blocks that reads came across are remembered until `take_read_errors` collects them.
@@ -312,6 +314,7 @@ impl State {
     pub(super) fn meet(&mut self, id: BlockId, pack: String) {
         if self.read_errors.len() < READ_ERRORS_KEPT && self.read_errors.iter().all(|(known, _)| *known != id) {
             self.read_errors.push((id, pack));
+            self.read_failed.send_replace(());
         }
     }
 

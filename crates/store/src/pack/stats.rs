@@ -17,6 +17,8 @@ pub struct PackStats {
     pub blocks_written: u64,
     /// Stored bytes of the blocks made durable since the store was opened.
     pub stored_bytes_written: u64,
+    /// Blocks read from the store since it was opened.
+    pub blocks_read: u64,
     /// Blocks put but not durable yet.
     pub pending_blocks: u64,
     /// Memory the index takes, in bytes.

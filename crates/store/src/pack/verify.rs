@@ -104,6 +104,11 @@ impl PackStore {
     pub fn take_read_errors(&self) -> Vec<(BlockId, String)> {
         std::mem::take(&mut self.inner.state().read_errors)
     }
+
+    /// Changes whenever a read comes across another damaged block.
+    pub fn watch_read_errors(&self) -> tokio::sync::watch::Receiver<()> {
+        self.inner.state().read_failed.subscribe()
+    }
 }
 
 fn verdict(naming: &BlockNaming, pack: &Bytes) -> PackVerdict {

@@ -48,6 +48,7 @@ impl SyncStore {
         let listed = self.objects.list(&self.folder).await?;
         // Check this before reading anything: the objects of a removed sync may disappear before they are read.
         if listed.iter().any(|object| object.key == self.key("removed")) {
+            tracing::trace!(target: "mark", "sync: opened while it was removed");
             return Ok(State {
                 removed: true,
                 ..State::default()

@@ -1,0 +1,12 @@
+//! The actors of a deployment: its supervisor, and the children that it runs for each replica set that this node owns.
+
+mod check;
+mod groom;
+mod oplog_apply;
+pub mod ownership;
+mod restore;
+mod retention;
+mod snapshot;
+pub(crate) mod supervisor;
+mod sync;
+mod wanted;

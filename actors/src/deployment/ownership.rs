@@ -1,0 +1,239 @@
+//! The replica sets that this node owns, with the ways to their actors. Whoever needs one first opens it: a request, or the
+//! supervisor of its deployment. So a request gets the reason if that fails, and never waits for a busy actor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::fetches::FetchedDocuments;
+use headwater_backup::replica_set::head_requests::HeadOwner;
+use headwater_cluster::ReplicaSet;
+use headwater_host::Lane;
+use headwater_model::{Epoch, ReplicaSetId};
+use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareReport};
+use headwater_store::objects::StoreError;
+use parking_lot::Mutex;
+
+use crate::deployment::check::{Check, SourceDocuments, SourceReport};
+use crate::deployment::groom::Groom;
+use crate::deployment::oplog_apply::{OplogApply, OplogStored};
+use crate::deployment::restore::Restore;
+use crate::deployment::snapshot::Snapshot;
+use crate::deployment::sync::{DocumentsFetched, SliceStored, Sync};
+use crate::node::membership::Member;
+use crate::tree::{ControlChanged, Link, Place};
+
+/// How long the answer to a poll waits for the next order of a comparison, which usually takes a tenth of that. Without the
+/// wait, each range would cost a pause between two polls.
+const NEXT_ORDER_WITHIN: Duration = Duration::from_millis(250);
+/// How long an actor may take to accept documents before the agent must send them again: well within the agent's own deadline.
+const TAKEN_WITHIN: Duration = Duration::from_secs(10);
+
+/// A replica set that this node owns, under one epoch.
+pub struct Owned {
+    /// Its stores and its live status.
+    pub set: Arc<ReplicaSetContext>,
+    pub(super) epoch: Epoch,
+    /// All its actors share a thread, so that one that was stopped never runs beside its successor.
+    pub(super) lane: Lane,
+    pub(super) sync: Link<Sync>,
+    pub(super) oplog_apply: Link<OplogApply>,
+    pub(super) snapshot: Link<Snapshot>,
+    pub(super) groom: Link<Groom>,
+    pub(super) restore: Link<Restore>,
+    pub(super) check: Link<Check>,
+    pub(super) places: Mutex<Vec<Weak<Place>>>,
+}
+
+impl Owned {
+    pub(super) fn head(&self) -> Arc<dyn HeadOwner> {
+        Arc::new(self.oplog_apply.clone())
+    }
+
+    pub(super) fn control_changed(&self) {
+        self.sync.hint(ControlChanged);
+        self.oplog_apply.hint(ControlChanged);
+        self.snapshot.hint(ControlChanged);
+        self.groom.hint(ControlChanged);
+        self.restore.hint(ControlChanged);
+        self.check.hint(ControlChanged);
+    }
+
+    /// Tells the actor that has the head of a new slice. Slices themselves pass through no mailbox.
+    pub fn slice_stored(&self) {
+        self.sync.hint(SliceStored);
+        self.oplog_apply.hint(OplogStored);
+    }
+
+    /// Hands documents to the actor that asked for them. An answer to no open request is dropped.
+    pub async fn documents_fetched(&self, fetched: FetchedDocuments) -> Result<Accepted, Refusal> {
+        let is_taken = if self
+            .compare_order()
+            .is_some_and(|order| order.number == fetched.request)
+        {
+            self.check
+                .ask(TAKEN_WITHIN, |reply| SourceDocuments(fetched, reply))
+                .await
+        } else if self
+            .set
+            .live_status
+            .fetches()
+            .iter()
+            .any(|open| open.request == fetched.request)
+        {
+            self.sync
+                .ask(TAKEN_WITHIN, |reply| DocumentsFetched(fetched, reply))
+                .await
+        } else {
+            Some(true)
+        };
+        let message = "the head still applies the documents fetched before: send these again in a moment";
+        match is_taken {
+            Some(true) => Ok(Accepted {}),
+            _ => Err(Refusal::new(RefusalKind::Unavailable, message)),
+        }
+    }
+
+    /// Hands the agent's report to the comparison that waits for it, and returns the order that is open then.
+    pub async fn source_reported(&self, report: CompareReport) -> Option<CompareOrder> {
+        let mut orders = self.set.live_status.compare_order.subscribe();
+        let (number, is_last) = (report.number, report.outcome != CompareOutcome::Reading);
+        if self.compare_order().is_some_and(|order| order.number == number) {
+            self.check.hint(SourceReport(report));
+            if is_last {
+                let next = orders.wait_for(|order| order.as_ref().is_some_and(|order| order.number != number));
+                let _ = tokio::time::timeout(NEXT_ORDER_WITHIN, next).await;
+            }
+        }
+        self.compare_order()
+    }
+
+    fn compare_order(&self) -> Option<CompareOrder> {
+        self.set.live_status.compare_order.borrow().clone()
+    }
+
+    /// The troubles of all its actors as one text, and for how long there has been one.
+    pub fn trouble(&self) -> Option<(Duration, String)> {
+        let mut all: Vec<_> = self
+            .places
+            .lock()
+            .iter()
+            .filter_map(|place| place.upgrade()?.trouble())
+            .collect();
+        all.extend(
+            self.set
+                .live_status
+                .missing()
+                .map(|(since, text)| (since, format!("oplog: {text}"))),
+        );
+        let since = all.iter().map(|(since, _)| *since).min()?;
+        let texts: BTreeSet<String> = all.into_iter().map(|(_, text)| text).collect();
+        Some((since.elapsed(), Vec::from_iter(texts).join("; ")))
+    }
+}
+
+/// The replica sets that are open on this node.
+pub struct Ownership {
+    pub(crate) member: Arc<Member>,
+    open: Mutex<BTreeMap<ReplicaSetId, Arc<Owned>>>,
+    /// How many were opened: they are dealt to the threads in turn.
+    turn: AtomicUsize,
+}
+
+impl Ownership {
+    pub(crate) fn new(member: Arc<Member>) -> Ownership {
+        Ownership {
+            member,
+            open: Mutex::default(),
+            turn: AtomicUsize::new(0),
+        }
+    }
+
+    /// Whether this process owns the replica set.
+    pub fn owns(&self, record: &ReplicaSet) -> bool {
+        self.member.owns(record)
+    }
+
+    /// The replica set, opened. Fails if another node owns it.
+    pub async fn owned(&self, id: &ReplicaSetId) -> Result<Arc<Owned>, Refusal> {
+        let state = self.member.ctx.control.state();
+        let Some(record) = state.replica_sets.get(id) else {
+            let message = format!("replica set {id} is not known here");
+            return Err(Refusal::new(RefusalKind::NotFound, message));
+        };
+        if !self.owns(record) {
+            let message = format!("{id} is owned by node {} now, or it is being taken over", record.node);
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        Ok(self.opened(id, record.epoch).await?)
+    }
+
+    /// The same without its actors.
+    pub async fn set(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, Refusal> {
+        Ok(self.owned(id).await?.set.clone())
+    }
+
+    /// A replica set to read from: the opened one if this node owns it, otherwise its stores as they are now.
+    pub async fn to_read(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, Refusal> {
+        match self.set(id).await {
+            Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
+                Ok(ReplicaSetContext::open_to_read(self.member.ctx.clone(), id.clone()).await?)
+            }
+            answer => answer,
+        }
+    }
+
+    pub(super) fn open_at(&self, id: &ReplicaSetId, epoch: Epoch) -> Option<Arc<Owned>> {
+        self.open.lock().get(id).filter(|owned| owned.epoch == epoch).cloned()
+    }
+
+    pub(super) async fn opened(&self, id: &ReplicaSetId, epoch: Epoch) -> Result<Arc<Owned>, StoreError> {
+        if let Some(found) = self.open_at(id, epoch) {
+            return Ok(found);
+        }
+        let ctx = &self.member.ctx;
+        let set = ReplicaSetContext::open(ctx.clone(), id.clone(), epoch).await?;
+        let mut open = self.open.lock();
+        // Another task may have opened it meanwhile. Then one of the two is dropped before it was used.
+        if let Some(found) = open.get(id).filter(|found| found.epoch >= epoch) {
+            return Ok(found.clone());
+        }
+        let owned = Arc::new(Owned {
+            set,
+            epoch,
+            lane: Lane::Data(self.turn.fetch_add(1, Ordering::Relaxed)),
+            sync: Link::new(&ctx.host),
+            oplog_apply: Link::new(&ctx.host),
+            snapshot: Link::new(&ctx.host),
+            groom: Link::new(&ctx.host),
+            restore: Link::new(&ctx.host),
+            check: Link::new(&ctx.host),
+            places: Mutex::default(),
+        });
+        open.insert(id.clone(), owned.clone());
+        tracing::info!(set = %id, %epoch, "this node owns the replica set");
+        Ok(owned)
+    }
+
+    pub(crate) fn times_opened(&self) -> usize {
+        self.turn.load(Ordering::Relaxed)
+    }
+
+    /// Closes the replica sets that this process no longer owns.
+    pub(crate) fn close_lost(&self) {
+        let mut open = self.open.lock();
+        // Read under the lock, so that it is at least as new as the one by which any of them was opened.
+        let state = self.member.ctx.control.state();
+        open.retain(|id, owned| {
+            let record = state.replica_sets.get(id);
+            let is_kept = record.is_some_and(|record| record.epoch == owned.epoch && self.owns(record));
+            if !is_kept {
+                tracing::info!(set = %id, epoch = %owned.epoch, "this node no longer owns the replica set");
+            }
+            is_kept
+        });
+    }
+}

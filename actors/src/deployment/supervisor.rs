@@ -1,0 +1,244 @@
+//! The supervisor of a deployment on this node. For each replica set of it that the node owns, it runs the children that the
+//! phase requires. Raft assigns single replica sets, so the shards of a cluster may have a supervisor on each of several nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_cluster::ReplicaSet;
+use headwater_host::{ExitReason, TaskEnded};
+use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
+use headwater_store::objects::StoreError;
+use tokio::time::Instant;
+
+use crate::deployment::ownership::{Owned, Ownership};
+use crate::deployment::retention::Retention;
+use crate::deployment::wanted::{ChildKind, wanted};
+use crate::tree::{Child, ControlChanged, Link, Place, Role, Steps, Subject, Supervised};
+
+/// How long a step waits for replica sets that are being opened, before it looks at the others again.
+const OPENED_WITHIN: Duration = Duration::from_millis(250);
+/// The pause before a replica set that could not be opened is tried again.
+const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// How long the control state may take to show why a child was rejected as stale.
+const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) struct DeploymentSupervisor(Steps<Sets>);
+
+impl Actor for DeploymentSupervisor {
+    type Context = Context<Self>;
+}
+
+impl Supervised for DeploymentSupervisor {
+    const NAME: &'static str = "deployment supervisor";
+    const ROLE: Role = Role::OfDeployment;
+    type Given = (DeploymentName, Arc<Ownership>);
+    type Work = Sets;
+
+    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let sets = Sets {
+            name,
+            ownership,
+            place: place.clone(),
+            running: BTreeMap::new(),
+            opening: BTreeSet::new(),
+            opened: FuturesUnordered::new(),
+            failures: BTreeMap::new(),
+            is_changed: false,
+        };
+        Ok(DeploymentSupervisor(Steps::new(sets, place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Sets> {
+        &mut self.0
+    }
+}
+
+impl Handler<ControlChanged> for DeploymentSupervisor {
+    type Result = ();
+
+    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
+        self.tell(ctx, |sets| sets.is_changed = true);
+    }
+}
+
+type Opened = (ReplicaSetId, Epoch, Result<Result<Arc<Owned>, StoreError>, TaskEnded>);
+
+/// The replica sets of the deployment that this node owns.
+pub(crate) struct Sets {
+    name: DeploymentName,
+    ownership: Arc<Ownership>,
+    place: Arc<Place>,
+    running: BTreeMap<ReplicaSetId, Running>,
+    opening: BTreeSet<ReplicaSetId>,
+    opened: FuturesUnordered<BoxFuture<'static, Opened>>,
+    /// Why replica sets could not be opened, and when.
+    failures: BTreeMap<ReplicaSetId, (Instant, String)>,
+    /// Whether the children have yet to hear of a change of the control state.
+    is_changed: bool,
+}
+
+/// The children of one replica set.
+struct Running {
+    owned: Arc<Owned>,
+    incarnation: Incarnation,
+    children: BTreeMap<ChildKind, Child>,
+}
+
+impl Running {
+    /// Starts and stops children, as the record requires.
+    fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &Place) {
+        let owned = &self.owned;
+        if self.incarnation != record.incarnation {
+            // A child that works on the head of another incarnation must end before its successor begins.
+            self.children.clear();
+            tracing::trace!(target: "mark", "actor: children stopped for a new incarnation");
+            owned.set.live_status.forget_incarnation();
+            self.incarnation = record.incarnation;
+        }
+        let wanted = wanted(record.phase, is_active);
+        if wanted.len() == self.children.len() && wanted.iter().all(|kind| self.children.contains_key(kind)) {
+            return;
+        }
+        self.children.retain(|kind, _| wanted.contains(kind));
+        for kind in wanted {
+            self.children.entry(kind).or_insert_with(|| start(kind, owned, parent));
+        }
+        *owned.places.lock() = self
+            .children
+            .values()
+            .map(|child| Arc::downgrade(&child.place))
+            .collect();
+    }
+}
+
+fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &Place) -> Child {
+    let (lane, set, given) = (owned.lane, Subject::Set(owned.set.id.clone()), owned.clone());
+    match kind {
+        ChildKind::Sync => parent.supervise(lane, set, &owned.sync, given),
+        ChildKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, given),
+        ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, given),
+        ChildKind::Groom => parent.supervise(lane, set, &owned.groom, given),
+        ChildKind::Restore => parent.supervise(lane, set, &owned.restore, given),
+        ChildKind::Retention => parent.supervise::<Retention>(lane, set, &Link::new(&owned.set.ctx.host), given),
+        ChildKind::Check => parent.supervise(lane, set, &owned.check, given),
+    }
+}
+
+impl Sets {
+    fn reconcile(&mut self) {
+        let state = self.ownership.member.ctx.control.state();
+        let is_active = state
+            .deployments
+            .get(&self.name)
+            .is_some_and(|deployment| deployment.active);
+        let of_deployment = state.replica_sets.range(ReplicaSetId::all_of(&self.name));
+        let own: BTreeMap<_, _> = of_deployment
+            .filter(|(_, record)| self.ownership.owns(record))
+            .collect();
+        self.running
+            .retain(|id, running| own.get(id).is_some_and(|record| record.epoch == running.owned.epoch));
+        self.failures.retain(|id, _| own.contains_key(id));
+        for (id, record) in own {
+            let Some(owned) = self.ownership.open_at(id, record.epoch) else {
+                self.open(id, record.epoch);
+                continue;
+            };
+            self.failures.remove(id);
+            if self.is_changed {
+                owned.control_changed();
+            }
+            let new = || Running {
+                owned,
+                incarnation: record.incarnation,
+                children: BTreeMap::new(),
+            };
+            self.running
+                .entry(id.clone())
+                .or_insert_with(new)
+                .follow(record, is_active, &self.place);
+        }
+        self.is_changed = false;
+    }
+
+    /// Opens a replica set in a task, since reading its index takes long.
+    fn open(&mut self, id: &ReplicaSetId, epoch: Epoch) {
+        let is_rested = self
+            .failures
+            .get(id)
+            .is_none_or(|(at, _)| at.elapsed() >= OPEN_AGAIN_AFTER);
+        if is_rested && self.opening.insert(id.clone()) {
+            let (ownership, own, id) = (self.ownership.clone(), id.clone(), id.clone());
+            let task = self
+                .ownership
+                .member
+                .ctx
+                .host
+                .spawn(async move { ownership.opened(&own, epoch).await });
+            self.opened.push(task.map(move |opened| (id, epoch, opened)).boxed());
+        }
+    }
+
+    async fn take_opened(&mut self, (id, epoch, opened): Opened) {
+        self.opening.remove(&id);
+        if let Ok(Err(error @ StoreError::Fenced { .. })) = &opened {
+            self.end_if_owner(&id, epoch, &error.to_string()).await;
+        }
+        if let Err(error) = opened.map_err(Fault::from).and_then(|opened| Ok(opened?)) {
+            let text = format!("the replica set {id} cannot be opened; trying again: {error}");
+            self.failures.insert(id, (Instant::now(), text));
+        }
+    }
+
+    /// Ends the process if the whole cluster agrees that it is the owner, while the store rejects its epoch: two clusters write
+    /// to one store.
+    async fn end_if_owner(&self, id: &ReplicaSetId, epoch: Epoch, why: &str) {
+        let member = &self.ownership.member;
+        // The leader answers this, so the state that is read next is current.
+        if member.confirm().await.is_err() {
+            return;
+        }
+        let state = member.ctx.control.state();
+        if state
+            .replica_sets
+            .get(id)
+            .is_some_and(|record| record.epoch == epoch && member.owns(record))
+        {
+            let text = format!("this node owns {id} at epoch {epoch}, but the store says otherwise: {why}");
+            member.ctx.host.exit.exit(ExitReason::Fenced(text));
+        }
+    }
+}
+
+impl Work for Sets {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.reconcile();
+        let is_doubtful = |child: &Child| {
+            child
+                .place
+                .fenced_for()
+                .is_some_and(|span| span > FENCING_UNEXPLAINED_AFTER)
+        };
+        for (id, running) in &self.running {
+            if running.children.values().any(is_doubtful) {
+                self.end_if_owner(id, running.owned.epoch, "a task was refused as stale")
+                    .await;
+            }
+        }
+        if !self.opened.is_empty() {
+            if let Ok(Some(opened)) = tokio::time::timeout(OPENED_WITHIN, self.opened.next()).await {
+                self.take_opened(opened).await;
+            }
+            return Ok(NextStep::Again);
+        }
+        let failure = self.failures.values().next();
+        Ok(failure.map_or(NextStep::Idle, |(_, text)| {
+            NextStep::Retry(OPEN_AGAIN_AFTER, text.clone())
+        }))
+    }
+}

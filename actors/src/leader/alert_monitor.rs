@@ -1,0 +1,86 @@
+//! The actor that checks all backups, submits the start and end of each alert, and notifies people. What it cannot see, such as
+//! a replica set whose owner does not answer, starts and ends no alert.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::submit::submit;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::notifier::Notifier;
+use headwater_cluster::Command;
+use headwater_cluster::alerts::{self, AlertInputs};
+use tokio::time::Instant;
+
+use crate::node::Upcall;
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// How often everything is checked. Ops Manager does so every minute.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// How often the text of an open alert may change. Its reason may name another port or member at every check.
+const REWORD_EVERY: Duration = Duration::from_secs(60);
+
+pub(crate) struct AlertMonitor(Steps<Watching>);
+
+impl Actor for AlertMonitor {
+    type Context = Context<Self>;
+}
+
+impl Supervised for AlertMonitor {
+    const NAME: &'static str = "alert monitor";
+    const ROLE: Role = Role::Patient;
+    const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
+    type Given = (NodeContext, Upcall<AlertInputs>);
+    type Work = Watching;
+
+    async fn build((ctx, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let watching = Watching {
+            ctx,
+            survey,
+            reworded: BTreeMap::new(),
+            notifier: Notifier::default(),
+        };
+        Ok(AlertMonitor(Steps::new(watching, place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Watching> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Watching {
+    ctx: NodeContext,
+    survey: Upcall<AlertInputs>,
+    /// The alerts whose text was changed lately.
+    reworded: BTreeMap<String, Instant>,
+    notifier: Notifier,
+}
+
+impl Work for Watching {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let sights = (self.survey)().await;
+        let (state, now_ms) = (self.ctx.control.state(), self.ctx.now_ms());
+        let troubles = alerts::evaluate(&state, &sights, &self.ctx.tuning.thresholds, now_ms);
+        self.reworded.retain(|_, when| when.elapsed() < REWORD_EVERY);
+        let mut next = NextStep::After(CHECK_EVERY);
+        for command in alerts::plan(&state, &sights, &troubles, now_ms) {
+            match &command {
+                Command::BeginAlert { id, text, .. } => tracing::warn!(alert = id, "{text}"),
+                Command::EndAlert { id, .. } => tracing::info!(alert = id, "an alert ended"),
+                Command::RewordAlert { id, .. } if self.reworded.contains_key(id) => continue,
+                Command::RewordAlert { id, .. } => drop(self.reworded.insert(id.clone(), Instant::now())),
+                _ => {}
+            }
+            if let Err(refusal) = submit(&self.ctx.control, command).await {
+                next = NextStep::Retry(
+                    CHECK_EVERY,
+                    format!("an alert could not be recorded: {}", refusal.message),
+                );
+            }
+        }
+        self.notifier.round(&self.ctx).await;
+        Ok(next)
+    }
+}

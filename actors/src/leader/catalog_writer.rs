@@ -1,0 +1,53 @@
+//! The actor that keeps the catalog in the store up to date, so that a cluster can be recovered from the store alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::catalog::writer::WrittenCatalog;
+
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// How often the state is checked. Changes within this time go into one catalog.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct CatalogWriter(Steps<Writing>);
+
+impl Actor for CatalogWriter {
+    type Context = Context<Self>;
+}
+
+impl Supervised for CatalogWriter {
+    const NAME: &'static str = "catalog writer";
+    const ROLE: Role = Role::Patient;
+    const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
+    type Given = NodeContext;
+    type Work = Writing;
+
+    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(CatalogWriter(Steps::new(
+            Writing(ctx, WrittenCatalog::default()),
+            place,
+        )))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Writing> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Writing(NodeContext, WrittenCatalog);
+
+impl Work for Writing {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(match self.1.update(&self.0).await {
+            Ok(()) => NextStep::After(CHECK_EVERY),
+            Err(error) => NextStep::Retry(
+                CHECK_EVERY,
+                format!("the catalog in the store cannot be written; trying again: {error}"),
+            ),
+        })
+    }
+}

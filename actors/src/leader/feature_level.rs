@@ -1,0 +1,76 @@
+//! The actor that raises the feature level as far as every node allows. It writes to the store, which may be slow, so it is not
+//! a part of the scheduler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::needs::needs;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_cluster::levels;
+use headwater_store::release;
+
+use crate::leader::submit_plan;
+use crate::node::failure_detector::Peers;
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// Upgrades are rare, and pings bring the versions of the others four times a second, so once a second is enough.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) struct FeatureLevel(Steps<Raising>);
+
+impl Actor for FeatureLevel {
+    type Context = Context<Self>;
+}
+
+impl Supervised for FeatureLevel {
+    const NAME: &'static str = "feature level";
+    const ROLE: Role = Role::Patient;
+    type Given = (NodeContext, Arc<Peers>);
+    type Work = Raising;
+
+    async fn build((ctx, peers): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(FeatureLevel(Steps::new(Raising { ctx, peers }, place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Raising> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Raising {
+    ctx: NodeContext,
+    peers: Arc<Peers>,
+}
+
+impl Raising {
+    async fn raise(&self) -> Result<(), String> {
+        let control = &self.ctx.control;
+        let planned = || levels::plan(&control.state(), control.members().into_keys(), &self.peers.programs());
+        let Some((level, _)) = planned() else { return Ok(()) };
+        release::announce(&*self.ctx.objects, &needs(level))
+            .await
+            .map_err(|error| {
+                format!("every node is upgraded, but this could not be recorded in the store; trying again: {error}")
+            })?;
+        // Planned again, since the write to the store may have taken a while.
+        let Some((level, command)) = planned() else {
+            return Ok(());
+        };
+        tracing::info!(
+            level = level.0,
+            "every node is upgraded: the features of the new version can be used"
+        );
+        submit_plan(control, vec![command]).await
+    }
+}
+
+impl Work for Raising {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(match self.raise().await {
+            Ok(()) => NextStep::After(CHECK_EVERY),
+            Err(error) => NextStep::Retry(CHECK_EVERY, error),
+        })
+    }
+}

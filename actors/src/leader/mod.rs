@@ -1,0 +1,73 @@
+//! The actors that run only while this node leads. Each gathers facts, lets a pure function of `headwater_cluster` decide, and
+//! submits the commands.
+
+mod alert_monitor;
+mod catalog_writer;
+mod checkpoint_coordinator;
+mod feature_level;
+pub(crate) mod scheduler;
+pub(crate) mod supervisor;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use headwater_cluster::{Command, Control};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::node::membership::Member;
+use crate::tree::Link;
+use checkpoint_coordinator::CheckpointCoordinator;
+use scheduler::{AgentsChanged, Scheduler};
+
+/// How long a request for orders waits for new leases: two thirds of what its sender waits for the leader.
+const GRANTED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The leadership of this node.
+pub struct Leadership {
+    /// Locked while this node gives another its vote or removes it. Otherwise a node that starts during its removal could get
+    /// its vote back.
+    pub voters: tokio::sync::Mutex<()>,
+    pub(crate) member: Arc<Member>,
+    pub(crate) since: watch::Sender<Option<Instant>>,
+    pub(crate) scheduler: Link<Scheduler>,
+    pub(crate) coordinator: Link<CheckpointCoordinator>,
+}
+
+impl Leadership {
+    pub(crate) fn new(member: Arc<Member>) -> Leadership {
+        Leadership {
+            voters: tokio::sync::Mutex::default(),
+            since: watch::Sender::default(),
+            scheduler: Link::new(&member.ctx.host),
+            coordinator: Link::new(&member.ctx.host),
+            member,
+        }
+    }
+
+    /// For how long this node has been the leader; `None` if it is not.
+    pub(crate) fn leads_for(&self) -> Option<Duration> {
+        let leads = self.member.ctx.control.is_leader() && !self.member.is_leaving();
+        self.since.borrow().filter(|_| leads).map(|since| since.elapsed())
+    }
+
+    /// Grants the leases that are due, if this node leads.
+    pub async fn grant_leases(&self) {
+        if self.leads_for().is_some() {
+            // The scheduler grants them within a second anyway.
+            self.scheduler.ask(GRANTED_WITHIN, AgentsChanged).await;
+        }
+    }
+}
+
+/// Submits independent commands at once, so that they share log entries and flushes. Fails with the first error.
+async fn submit_plan(control: &Control, plan: Vec<Command>) -> Result<(), String> {
+    for answer in join_all(plan.into_iter().map(|command| control.submit(command))).await {
+        let answer = answer.map_err(|error| format!("a plan could not be carried out; planning again: {error}"))?;
+        if answer.is_refused() {
+            tracing::debug!(?answer, "a plan was outdated");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! The actor that assigns replica sets to daemons and deployments to agents, and repairs the membership of the Raft group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context, Handler, Message, fut};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_cluster::{Command, NodeId, leases, placement};
+use tokio::sync::oneshot;
+
+use crate::leader::submit_plan;
+use crate::node::Node;
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// How often it plans without a message: leases expire, and a node becomes steady, by time alone.
+const PLAN_EVERY: Duration = Duration::from_secs(1);
+/// How soon it plans again after it has moved something, and how long it waits for a change of the membership.
+const BRIEFLY: Duration = Duration::from_millis(200);
+/// The leader that starts a membership change finishes it. If one is still open after this time, that leader is gone,
+/// and the present one finishes it.
+const SETTLES_AFTER: Duration = Duration::from_secs(20);
+
+/// A hint: a node is lost, leaving, or back.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct HealthChanged;
+
+/// An agent has asked for orders. The reply comes once the leases that are due are granted.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct AgentsChanged(pub oneshot::Sender<()>);
+
+pub(crate) struct Scheduler {
+    steps: Steps<Planning>,
+    node: Arc<Node>,
+}
+
+impl Actor for Scheduler {
+    type Context = Context<Self>;
+}
+
+impl Supervised for Scheduler {
+    const NAME: &'static str = "scheduler";
+    const ROLE: Role = Role::Vital;
+    type Given = Node;
+    type Work = Planning;
+
+    async fn build(node: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let node = Arc::new(node);
+        Ok(Scheduler {
+            steps: Steps::new(Planning(node.clone()), place),
+            node,
+        })
+    }
+
+    fn steps(&mut self) -> &mut Steps<Planning> {
+        &mut self.steps
+    }
+}
+
+impl Handler<HealthChanged> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, _: HealthChanged, ctx: &mut Context<Self>) {
+        self.wake(ctx);
+    }
+}
+
+impl Handler<AgentsChanged> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, AgentsChanged(granted): AgentsChanged, ctx: &mut Context<Self>) {
+        let node = self.node.clone();
+        // Beside the steps, since agents ask far more often than replica sets need to be placed.
+        ctx.spawn(fut::wrap_future(async move {
+            // The next step reports a failure.
+            let _ = grant(&node).await;
+            let _ = granted.send(());
+        }));
+    }
+}
+
+async fn grant(node: &Node) -> Result<(), String> {
+    let Some(leading) = node.leadership.leads_for() else {
+        return Ok(());
+    };
+    let agents = node.agents.known().contacts();
+    let plan = leases::plan(&node.ctx.control.state(), &agents, leading.as_millis() as u64);
+    for command in &plan {
+        if let Command::GrantLease { deployment, agent, .. } = command {
+            tracing::info!(%deployment, agent, "an agent gets the lease of a deployment");
+        }
+    }
+    submit_plan(&node.ctx.control, plan).await
+}
+
+pub(crate) struct Planning(Arc<Node>);
+
+impl Planning {
+    /// Returns whether it has moved anything.
+    async fn place(&self) -> Result<bool, String> {
+        let Node { ctx, peers, .. } = &*self.0;
+        let state = ctx.control.state();
+        let plan = placement::plan(&state, &peers.health(), ctx.tuning.node_timeouts);
+        for command in &plan {
+            if let Command::Assign { set, node, .. } = command {
+                let from = state.replica_sets.get(set).map(|record| record.node.0);
+                tracing::info!(%set, from, to = %node, "a replica set moves to another node");
+            }
+        }
+        let has_moved = !plan.is_empty();
+        submit_plan(&ctx.control, plan).await.map(|()| has_moved)
+    }
+
+    /// Finishes what a former leader began. While a change is open, a majority of both the old and the new members is needed.
+    /// And a member that the control state no longer knows was removed by a leader that crashed before it took its vote away.
+    async fn repair_membership(&self) {
+        let Node { ctx, leadership, .. } = &*self.0;
+        // Both are waited for only briefly, since they go on by themselves.
+        let _ = tokio::time::timeout(BRIEFLY, ctx.control.finish_membership_change()).await;
+        let Ok(_one_at_a_time) = leadership.voters.try_lock() else {
+            return;
+        };
+        let state = ctx.control.state();
+        let is_stranger = |id: &NodeId| !state.nodes.is_empty() && !state.nodes.contains_key(id) && *id != ctx.node;
+        for id in ctx.control.members().into_keys().filter(is_stranger) {
+            tracing::warn!(node = %id, "a removed node is still a member of the Raft group: it is taken out");
+            let _ = tokio::time::timeout(BRIEFLY, ctx.control.remove_voter(id)).await;
+        }
+    }
+
+    /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
+    /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
+    fn is_unreachable(&self, leading: Duration) -> bool {
+        let (ctx, seen) = (&self.0.ctx, self.0.peers.sightings());
+        let (deaf_ms, voters) = (2 * ctx.tuning.node_timeouts.lost_ms, ctx.control.voters());
+        let heard = voters
+            .iter()
+            .filter(|id| **id == ctx.node || seen.ms_since_last_request(**id) < deaf_ms);
+        leading.as_millis() >= u128::from(deaf_ms) && heard.count() <= voters.len() / 2
+    }
+}
+
+impl Work for Planning {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let Some(leading) = self.0.leadership.leads_for() else {
+            return Ok(NextStep::After(BRIEFLY));
+        };
+        if self.is_unreachable(leading) {
+            tracing::warn!("the other nodes do not reach this leader: it steps down");
+            // In a task, since this actor is stopped as soon as the node no longer counts as the leader.
+            let control = self.0.ctx.control.clone();
+            self.0.ctx.host.spawn(async move { control.step_down().await }).await?;
+            return Ok(NextStep::After(BRIEFLY));
+        }
+        let (placed, granted) = (self.place().await, grant(&self.0).await);
+        if leading > SETTLES_AFTER {
+            self.repair_membership().await;
+        }
+        Ok(match granted.and(placed) {
+            Ok(has_moved) => NextStep::After(if has_moved { BRIEFLY } else { PLAN_EVERY }),
+            Err(error) => NextStep::Retry(BRIEFLY, error),
+        })
+    }
+}

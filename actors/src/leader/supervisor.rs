@@ -1,0 +1,60 @@
+//! The supervisor of the leader's work. It exists for one term, so a new leader remembers nothing of an earlier one.
+
+use std::sync::Arc;
+
+use actix::{Actor, Context};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_cluster::alerts::AlertInputs;
+use headwater_host::Lane;
+
+use crate::leader::alert_monitor::AlertMonitor;
+use crate::leader::catalog_writer::CatalogWriter;
+use crate::leader::feature_level::FeatureLevel;
+use crate::node::{Node, Upcall};
+use crate::tree::{Child, Link, Place, Role, Steps, Subject, Supervised};
+
+pub(crate) struct LeaderSupervisor(Steps<Children>);
+
+impl Actor for LeaderSupervisor {
+    type Context = Context<Self>;
+}
+
+impl Supervised for LeaderSupervisor {
+    const NAME: &'static str = "leader supervisor";
+    const ROLE: Role = Role::Vital;
+    type Given = (Node, Upcall<AlertInputs>);
+    type Work = Children;
+
+    async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let (leadership, host) = (&node.leadership, &node.ctx.host);
+        let _children = [
+            place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
+            place.supervise(Lane::Control, Subject::Node, &leadership.coordinator, node.ctx.clone()),
+            place.supervise_timer::<FeatureLevel>((node.ctx.clone(), node.peers.clone())),
+            // These two read every deployment, which would delay pings.
+            place.supervise::<AlertMonitor>(
+                Lane::Data(0),
+                Subject::Node,
+                &Link::new(host),
+                (node.ctx.clone(), survey),
+            ),
+            place.supervise::<CatalogWriter>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
+        ];
+        Ok(LeaderSupervisor(Steps::new(Children { _children }, place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Children> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Children {
+    _children: [Child; 5],
+}
+
+impl Work for Children {
+    /// The children never change. The step shows that the supervisor runs.
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(NextStep::Idle)
+    }
+}

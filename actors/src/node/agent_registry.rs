@@ -1,0 +1,169 @@
+//! The actor that remembers the agents that ask this node for orders, and the connection strings that they try for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler, Message};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::node::agents::KnownAgents;
+use headwater_cluster::alerts::Condition;
+use headwater_model::DeploymentName;
+use headwater_protocol::agent::{OrdersRequest, SourceTrial, SourceTried};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use crate::leader::Leadership;
+use crate::tree::{Link, Place, Role, Steps, Supervised};
+
+/// How long the leader waits for the result of a trial: until the agent's next orders, up to 24 s for the trial, and
+/// the orders after that.
+const AGENT_WITHIN: Duration = Duration::from_secs(29);
+/// How long to wait for an agent before concluding that none runs. One asks for orders every second.
+const HEARD_WITHIN: Duration = Duration::from_secs(5);
+/// How often trials are checked for that.
+const TRIALS_EVERY: Duration = Duration::from_millis(100);
+/// How long a request for orders waits for the registry: a third of what its sender waits for the leader.
+const RECORDED_WITHIN: Duration = Duration::from_millis(500);
+
+/// An agent has asked for orders. The reply comes once that is published.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct AgentPolled(OrdersRequest, oneshot::Sender<()>);
+
+/// Lets an agent try a connection string. There is no reply if no agent runs that may.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct TrySource(SourceTrial, oneshot::Sender<SourceTried>);
+
+/// The agents that this node has heard from.
+pub struct Agents {
+    leadership: Arc<Leadership>,
+    known: watch::Sender<KnownAgents>,
+    pub(super) registry: Link<AgentRegistry>,
+}
+
+impl Agents {
+    pub(super) fn new(leadership: Arc<Leadership>) -> Agents {
+        let registry = Link::new(&leadership.member.ctx.host);
+        Agents {
+            leadership,
+            known: watch::Sender::default(),
+            registry,
+        }
+    }
+
+    /// What the registry last published.
+    pub fn known(&self) -> watch::Ref<'_, KnownAgents> {
+        self.known.borrow()
+    }
+
+    /// Records that an agent asked for orders.
+    pub async fn record(&self, request: OrdersRequest) {
+        // The agent asks again within a second.
+        self.registry
+            .ask(RECORDED_WITHIN, |reply| AgentPolled(request, reply))
+            .await;
+    }
+
+    /// Lets an agent try a connection string; `None` if no agent runs that may.
+    pub async fn try_source(&self, trial: SourceTrial) -> Option<SourceTried> {
+        self.registry.ask(AGENT_WITHIN, |reply| TrySource(trial, reply)).await
+    }
+
+    /// See [`KnownAgents::unopened`].
+    pub fn unopened(&self) -> BTreeMap<DeploymentName, Vec<Condition>> {
+        let ctx = &self.leadership.member.ctx;
+        self.known()
+            .unopened(&ctx.control.state(), self.leadership.leads_for(), ctx.now_ms())
+    }
+}
+
+pub(crate) struct AgentRegistry(Steps<Registry>);
+
+impl Actor for AgentRegistry {
+    type Context = Context<Self>;
+}
+
+impl Supervised for AgentRegistry {
+    const NAME: &'static str = "agent registry";
+    const ROLE: Role = Role::Vital;
+    type Given = Arc<Agents>;
+    type Work = Registry;
+
+    async fn build(agents: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(AgentRegistry(Steps::new(
+            Registry {
+                agents,
+                trials: Vec::new(),
+            },
+            place,
+        )))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Registry> {
+        &mut self.0
+    }
+}
+
+impl Handler<AgentPolled> for AgentRegistry {
+    type Result = ();
+
+    fn handle(&mut self, AgentPolled(request, recorded): AgentPolled, ctx: &mut Context<Self>) {
+        self.tell(ctx, |registry| {
+            registry.record(request);
+            let _ = recorded.send(());
+        });
+    }
+}
+
+impl Handler<TrySource> for AgentRegistry {
+    type Result = ();
+
+    fn handle(&mut self, trial: TrySource, ctx: &mut Context<Self>) {
+        self.tell(ctx, |registry| registry.trials.push((Instant::now(), trial)));
+    }
+}
+
+pub(crate) struct Registry {
+    agents: Arc<Agents>,
+    /// The open trials, and since when they are.
+    trials: Vec<(Instant, TrySource)>,
+}
+
+impl Registry {
+    fn record(&mut self, request: OrdersRequest) {
+        for tried in &request.tried {
+            for (_, TrySource(_, reply)) in self.trials.extract_if(.., |(_, open)| open.0.trial == tried.trial) {
+                let _ = reply.send(tried.clone());
+            }
+        }
+        let now_ms = self.agents.leadership.member.ctx.now_ms();
+        self.agents.known.send_modify(|known| known.record(request, now_ms));
+        self.publish_trials();
+    }
+
+    fn publish_trials(&mut self) {
+        self.agents.known.send_modify(|known| {
+            self.trials.retain(|(since, TrySource(trial, reply))| {
+                !reply.is_closed() && (since.elapsed() < HEARD_WITHIN || known.has_agent_for(&trial.deployment))
+            });
+            known.trials = self
+                .trials
+                .iter()
+                .map(|(_, open)| (open.0.trial, open.0.clone()))
+                .collect();
+        });
+    }
+}
+
+impl Work for Registry {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.publish_trials();
+        Ok(if self.trials.is_empty() {
+            NextStep::Idle
+        } else {
+            NextStep::After(TRIALS_EVERY)
+        })
+    }
+}

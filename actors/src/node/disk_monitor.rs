@@ -1,0 +1,49 @@
+//! The actor that measures the directories that this daemon writes to. The others learn the result when they ping it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context};
+use headwater_backup::base::work::{Fault, NextStep, Work};
+
+use crate::node::failure_detector::Peers;
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// Disks take minutes to fill, even at the quickest.
+const MEASURE_EVERY: Duration = Duration::from_secs(10);
+
+pub(crate) struct DiskMonitor(Steps<Measuring>);
+
+impl Actor for DiskMonitor {
+    type Context = Context<Self>;
+}
+
+impl Supervised for DiskMonitor {
+    const NAME: &'static str = "disk monitor";
+    const ROLE: Role = Role::Patient;
+    type Given = Arc<Peers>;
+    type Work = Measuring;
+
+    async fn build(peers: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(DiskMonitor(Steps::new(Measuring(peers), place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Measuring> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Measuring(Arc<Peers>);
+
+impl Work for Measuring {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let ctx = &self.0.member.ctx;
+        if let Some(measure) = ctx.tuning.directories.0.clone() {
+            // In a blocking task, since a file system on the network may take long.
+            self.0
+                .own_directories
+                .send_replace(ctx.host.blocking(move || measure()).await);
+        }
+        Ok(NextStep::After(MEASURE_EVERY))
+    }
+}

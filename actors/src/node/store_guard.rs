@@ -1,0 +1,179 @@
+//! The actor that checks whether this daemon may still use its store.
+//!
+//! If the store was recovered for another cluster, this cluster is over, and its daemons end. If the claim is gone, it is
+//! written again, provided that the catalogs prove that the store belongs to this cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::submit::ask_check;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::node::store_conditions;
+use headwater_cluster::alerts::Condition;
+use headwater_cluster::integrity::CheckKind;
+use headwater_host::ExitReason;
+use headwater_store::health::StoreTrouble;
+use headwater_store::objects::{Objects, StoreError};
+use headwater_store::ownership::{self, ClusterTraces};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// How often the claim of the blockstore is checked: one request, and a daemon whose store was moved ends within seconds.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// The same for the other stores. Rules that delete old objects run once a day, so ten minutes are soon enough.
+const RENEW_EVERY: Duration = Duration::from_secs(600);
+/// How long a daemon goes on after a failed fsync: long enough to open the alert and to send it. Then it ends, since only
+/// another process can write to that store again.
+const ENDS_AFTER: Duration = Duration::from_secs(30);
+
+/// What the store means for every backup on this node.
+pub struct StoreStatus {
+    ctx: NodeContext,
+    /// Since when the store has neither this cluster's claim nor its catalogs.
+    emptied: watch::Sender<Option<Instant>>,
+}
+
+impl StoreStatus {
+    pub(super) fn new(ctx: NodeContext) -> StoreStatus {
+        StoreStatus {
+            ctx,
+            emptied: watch::Sender::default(),
+        }
+    }
+
+    /// Whether the store has lost the objects of this cluster.
+    pub fn is_emptied(&self) -> bool {
+        self.emptied.borrow().is_some()
+    }
+
+    /// The conditions that the store causes.
+    pub fn conditions(&self) -> Vec<Condition> {
+        store_conditions::conditions(&self.ctx, *self.emptied.borrow())
+    }
+}
+
+pub(crate) struct StoreGuard {
+    steps: Steps<Claims>,
+    node: NodeContext,
+}
+
+impl Actor for StoreGuard {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        // Beside the steps, which may wait for that store for ever.
+        ctx.run_interval(CHECK_EVERY, |guard, _| {
+            if let Some((span, StoreTrouble::NotDurable(error))) = guard.node.store_health.trouble()
+                && span >= ENDS_AFTER
+            {
+                let text =
+                    format!("an fsync of the store failed ({error}); check its disk, and start this daemon again");
+                guard.node.host.exit.exit(ExitReason::Storage(text));
+            }
+        });
+    }
+}
+
+impl Supervised for StoreGuard {
+    const NAME: &'static str = "store guard";
+    const ROLE: Role = Role::Patient;
+    const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
+    type Given = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
+    type Work = Claims;
+
+    async fn build((status, separate): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let node = status.ctx.clone();
+        Ok(StoreGuard {
+            steps: Steps::new(
+                Claims {
+                    status,
+                    separate,
+                    renewed: Instant::now(),
+                },
+                place,
+            ),
+            node,
+        })
+    }
+
+    fn steps(&mut self) -> &mut Steps<Claims> {
+        &mut self.steps
+    }
+}
+
+pub(crate) struct Claims {
+    status: Arc<StoreStatus>,
+    separate: Vec<Arc<dyn Objects>>,
+    renewed: Instant,
+}
+
+impl Claims {
+    async fn check(&self, own: &str) -> Result<(), StoreError> {
+        let StoreStatus { ctx, emptied } = &*self.status;
+        match ownership::owner(ctx.objects.as_ref()).await? {
+            Some(owner) if owner == own => _ = emptied.send_replace(None),
+            Some(owner) => ctx.host.exit.exit(ExitReason::Fenced(match ownership::cluster_of(&owner) == own {
+                true => format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store"),
+                false => format!("the store was recovered for another cluster, {owner}: cluster {own} has ended, and this daemon stops"),
+            })),
+            None => match ownership::reclaim(ctx.objects.as_ref(), own).await? {
+                ClusterTraces::Of(owner) if owner == own => {
+                    emptied.send_replace(None);
+                    verify_structures(ctx).await;
+                }
+                _ if self.status.is_emptied() => {}
+                _ => {
+                    tracing::error!(
+                        "the store no longer records that it belongs to this cluster: check that it is mounted, and that no \
+                         other program deletes objects there. A daemon that is started now refuses it"
+                    );
+                    emptied.send_replace(Some(Instant::now()));
+                }
+            },
+        }
+        Ok(())
+    }
+
+    /// A rule that deletes old objects deletes the claim first, and a daemon that starts then would reject the store.
+    async fn renew(&mut self, own: &str) {
+        self.renewed = Instant::now();
+        for store in &self.separate {
+            if let Err(error) = ownership::renew_separate_claim(store.as_ref(), own).await {
+                tracing::debug!(%error, "the claim on a store could not be renewed");
+            }
+        }
+    }
+}
+
+/// Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
+async fn verify_structures(ctx: &NodeContext) {
+    for (set, _) in ctx.control.state().replica_sets.iter() {
+        if let Err(fault) = ask_check(ctx, set, CheckKind::Structure, ctx.host.clock.now_ms()).await {
+            tracing::warn!(%set, ?fault, "the structure is not verified; run `headwater verify data`");
+        }
+    }
+}
+
+impl Work for Claims {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let own = self.status.ctx.control.state().cluster.clone();
+        if own.is_empty() {
+            return Ok(NextStep::After(CHECK_EVERY));
+        }
+        if self.renewed.elapsed() >= RENEW_EVERY {
+            self.renew(&own).await;
+        }
+        // A store that does not answer proves nothing, so the daemon goes on.
+        Ok(match self.check(&own).await {
+            Ok(()) => NextStep::After(CHECK_EVERY),
+            Err(error) => NextStep::Retry(
+                CHECK_EVERY,
+                format!("the claim in the store cannot be checked: {error}"),
+            ),
+        })
+    }
+}

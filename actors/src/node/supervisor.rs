@@ -1,0 +1,214 @@
+//! The root of the tree. It watches the control state and Raft, runs a supervisor for the leader's work and one for each
+//! deployment as they require, and tells each of them what concerns it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, AsyncContext, Context, Handler, Message};
+use futures::stream;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_cluster::{Control, State};
+use headwater_host::Lane;
+use headwater_model::{DeploymentName, Epoch};
+use tokio::time::Instant;
+
+use crate::deployment::supervisor::DeploymentSupervisor;
+use crate::leader::supervisor::LeaderSupervisor;
+use crate::node::certificate_reloader::CertificateReloader;
+use crate::node::disk_monitor::DiskMonitor;
+use crate::node::membership::Membership;
+use crate::node::store_guard::StoreGuard;
+use crate::node::{Duties, Node};
+use crate::tree::{Child, ControlChanged, Link, Place, Role, Steps, Subject, Supervised};
+
+/// The longest delay of a takeover after a lost hint. Nothing is computed unless something has changed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A hint: this node has begun or ceased to lead.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct LeadershipChanged;
+
+pub(crate) struct NodeSupervisor {
+    steps: Steps<Children>,
+    control: Control,
+}
+
+impl Actor for NodeSupervisor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.add_message_stream(stream::unfold(self.control.watch(), async |mut states| {
+            states.changed().await.ok().map(|()| (ControlChanged, states))
+        }));
+        ctx.add_message_stream(stream::unfold(
+            (self.control.clone(), None),
+            async |(control, known)| {
+                let term = control.led_term_after(known).await.ok()?;
+                Some((LeadershipChanged, (control, term)))
+            },
+        ));
+    }
+}
+
+impl Supervised for NodeSupervisor {
+    const NAME: &'static str = "node supervisor";
+    const ROLE: Role = Role::Vital;
+    type Given = (Node, Duties);
+    type Work = Children;
+
+    async fn build((node, duties): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let control = node.ctx.control.clone();
+        Ok(NodeSupervisor {
+            steps: Steps::new(Children::start(node, duties), place),
+            control,
+        })
+    }
+
+    fn steps(&mut self) -> &mut Steps<Children> {
+        &mut self.steps
+    }
+}
+
+impl Handler<ControlChanged> for NodeSupervisor {
+    type Result = ();
+
+    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
+        self.wake(ctx);
+    }
+}
+
+impl Handler<LeadershipChanged> for NodeSupervisor {
+    type Result = ();
+
+    fn handle(&mut self, _: LeadershipChanged, ctx: &mut Context<Self>) {
+        self.wake(ctx);
+    }
+}
+
+pub(crate) struct Children {
+    node: Node,
+    duties: Duties,
+    /// The state at the last step.
+    seen: Arc<State>,
+    /// What the owned replica sets last depended on: every new owner gets a new epoch, and one may be opened after it was lost.
+    ownership: Option<(Epoch, usize, usize, bool, bool)>,
+    _permanent: Vec<Child>,
+    membership: Link<Membership>,
+    /// The term that it was started for, and the supervisor of the leader's work.
+    leader: Option<(u64, Child)>,
+    deployments: BTreeMap<DeploymentName, (Link<DeploymentSupervisor>, Child)>,
+}
+
+impl Children {
+    fn start(node: Node, duties: Duties) -> Children {
+        let Node {
+            tree, peers, agents, ..
+        } = &node;
+        let membership = Link::new(&node.ctx.host);
+        let mut permanent = vec![
+            tree.supervise(
+                Lane::Control,
+                Subject::Node,
+                &membership,
+                (node.member.clone(), duties.clone()),
+            ),
+            tree.supervise(
+                Lane::Control,
+                Subject::Node,
+                &peers.detector,
+                (peers.clone(), node.leadership.clone()),
+            ),
+            tree.supervise(Lane::Control, Subject::Node, &agents.registry, agents.clone()),
+            tree.supervise_timer::<StoreGuard>((node.store.clone(), duties.separate_stores.clone())),
+            tree.supervise_timer::<DiskMonitor>(peers.clone()),
+        ];
+        permanent.extend(
+            duties
+                .tls
+                .clone()
+                .map(|tls| tree.supervise_timer::<CertificateReloader>((node.ctx.host.clone(), tls))),
+        );
+        Children {
+            seen: node.ctx.control.state(),
+            node,
+            duties,
+            ownership: None,
+            _permanent: permanent,
+            membership,
+            leader: None,
+            deployments: BTreeMap::new(),
+        }
+    }
+
+    fn follow_leadership(&mut self) {
+        let node = &self.node;
+        let term = node.ctx.control.led_term();
+        if term != self.leader.as_ref().map(|(term, _)| *term) {
+            node.leadership.since.send_replace(term.map(|_| Instant::now()));
+            let start = || {
+                node.tree
+                    .supervise_timer::<LeaderSupervisor>((node.clone(), self.duties.survey.clone()))
+            };
+            self.leader = term.map(|term| (term, start()));
+        }
+    }
+
+    /// Runs a supervisor for each deployment that has a replica set here.
+    fn follow_ownership(&mut self, state: &State) {
+        let Node {
+            ctx,
+            member,
+            ownership,
+            tree,
+            ..
+        } = &self.node;
+        let now = Some((
+            state.last_epoch,
+            state.replica_sets.len(),
+            ownership.times_opened(),
+            member.is_registered(),
+            member.is_removed(),
+        ));
+        if std::mem::replace(&mut self.ownership, now) == now {
+            return;
+        }
+        ownership.close_lost();
+        let owned = state.replica_sets.iter().filter(|(_, record)| member.owns(record));
+        let names: BTreeSet<&DeploymentName> = owned.map(|(id, _)| id.deployment()).collect();
+        self.deployments.retain(|name, _| names.contains(name));
+        for (turn, name) in names.into_iter().enumerate() {
+            self.deployments.entry(name.clone()).or_insert_with(|| {
+                let (link, given) = (Link::new(&ctx.host), (name.clone(), ownership.clone()));
+                let child = tree.supervise(Lane::Data(turn), Subject::Deployment(name.clone()), &link, given);
+                (link, child)
+            });
+        }
+    }
+}
+
+impl Work for Children {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let state = self.node.ctx.control.state();
+        self.follow_leadership();
+        self.follow_ownership(&state);
+        let before = std::mem::replace(&mut self.seen, state.clone());
+        if state.nodes != before.nodes || state.nodes.is_empty() {
+            self.membership.hint(ControlChanged);
+        }
+        for name in state.changed_since(&before) {
+            if let Some((supervisor, _)) = self.deployments.get(&name) {
+                supervisor.hint(ControlChanged);
+            }
+            if state
+                .deployments
+                .get(&name)
+                .is_some_and(|deployment| deployment.sharding.is_some())
+            {
+                self.node.leadership.coordinator.hint(ControlChanged);
+            }
+        }
+        Ok(NextStep::After(LOOK_EVERY))
+    }
+}

@@ -1,0 +1,220 @@
+//! The place of an actor in the tree. It outlives the actor's restarts, and shows how the actor is doing without a message, so
+//! that a stuck actor can be seen too.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use headwater_backup::base::metrics::{ActorMetrics, Metrics};
+use headwater_backup::base::work::Fault;
+use headwater_cluster::times::rfc3339;
+use headwater_host::Host;
+use headwater_model::{DeploymentName, ReplicaSetId, readable, redact};
+use headwater_protocol::actors::{ActorState, ActorView};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::policy::{Role, SILENCE_MAX};
+
+/// What an actor works for.
+#[derive(Clone, Debug)]
+pub(crate) enum Subject {
+    Node,
+    Deployment(DeploymentName),
+    Set(ReplicaSetId),
+}
+
+/// A failure that no success has followed.
+struct Trouble {
+    since: Instant,
+    /// Only a finished step ends it, since the work gets as far as its cause every time.
+    is_blocked: bool,
+}
+
+struct Standing {
+    state: ActorState,
+    /// Since when the actor has had this state without progress.
+    since: Instant,
+    /// When its thread last ran it.
+    heard: Instant,
+    restarts: u64,
+    last_error: Option<(i64, String)>,
+    trouble: Option<Trouble>,
+}
+
+/// The place of one actor.
+pub struct Place {
+    pub(super) name: &'static str,
+    pub(super) subject: Subject,
+    pub(super) host: Host,
+    pub(super) metrics: ActorMetrics,
+    of_node: Metrics,
+    role: Role,
+    standing: Mutex<Standing>,
+    /// Why the last step failed, until the actor has ended.
+    pub(super) fault: Mutex<Option<Fault>>,
+    children: Mutex<Vec<Weak<Place>>>,
+}
+
+impl Place {
+    /// The place of the root.
+    pub(crate) fn new(host: &Host, metrics: &Metrics, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
+        let now = Instant::now();
+        let standing = Standing {
+            state: ActorState::Starting,
+            since: now,
+            heard: now,
+            restarts: 0,
+            last_error: None,
+            trouble: None,
+        };
+        Arc::new(Place {
+            name,
+            subject,
+            host: host.clone(),
+            metrics: metrics.of_actor(name),
+            of_node: metrics.clone(),
+            role,
+            standing: Mutex::new(standing),
+            fault: Mutex::default(),
+            children: Mutex::default(),
+        })
+    }
+
+    /// A new place below this one. It leaves the tree when it is dropped.
+    pub(super) fn add_child(&self, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
+        let child = Place::new(&self.host, &self.of_node, name, role, subject);
+        let mut children = self.children.lock();
+        children.retain(|child| child.strong_count() > 0);
+        children.push(Arc::downgrade(&child));
+        child
+    }
+
+    pub(super) fn enter(&self, state: ActorState) {
+        let (mut standing, now) = (self.standing.lock(), Instant::now());
+        if standing.state == ActorState::Restarting {
+            standing.restarts += 1;
+            self.metrics.restarts.inc();
+        }
+        (standing.state, standing.since, standing.heard) = (state, now, now);
+    }
+
+    /// Records that the actor is still in its state, and whether it has done anything meanwhile.
+    pub(super) fn beat(&self, is_active: bool) {
+        let mut standing = self.standing.lock();
+        standing.heard = Instant::now();
+        if is_active {
+            standing.since = standing.heard;
+        }
+    }
+
+    /// Records a failure. Returns whether it is another one than the present trouble.
+    pub(super) fn failed(&self, error: &str, is_blocked: bool) -> bool {
+        self.metrics.failures.inc();
+        let mut standing = self.standing.lock();
+        let since = standing.trouble.take().map(|trouble| trouble.since);
+        let former = standing
+            .last_error
+            .replace((self.host.clock.now_ms(), error.to_owned()));
+        standing.trouble = Some(Trouble {
+            since: since.unwrap_or_else(Instant::now),
+            is_blocked,
+        });
+        since.is_none() || former.is_none_or(|(_, former)| former != error)
+    }
+
+    /// Ends the trouble, because the work is finished.
+    pub(super) fn succeeded(&self) {
+        self.standing.lock().trouble = None;
+    }
+
+    /// Ends the trouble, because unfinished work has achieved something.
+    pub(super) fn progressed(&self) {
+        self.standing.lock().trouble.take_if(|trouble| !trouble.is_blocked);
+    }
+
+    /// Whether the actor has failed, and not succeeded since.
+    pub(crate) fn has_trouble(&self) -> bool {
+        self.standing.lock().trouble.is_some()
+    }
+
+    /// For how long the actor has been fenced.
+    pub(crate) fn fenced_for(&self) -> Option<Duration> {
+        let standing = self.standing.lock();
+        (standing.state == ActorState::Fenced).then(|| standing.since.elapsed())
+    }
+
+    /// Since when the actor has been stalled, why, and whether a new process would help.
+    fn stall(&self, standing: &Standing) -> Option<(Instant, String, bool)> {
+        let lasted = |since: Instant| readable::seconds(since.elapsed().as_secs());
+        let is_busy = matches!(standing.state, ActorState::Starting | ActorState::Working);
+        if standing.state != ActorState::Fenced && standing.heard.elapsed() > SILENCE_MAX {
+            let text = format!("its thread has been stuck for {}", lasted(standing.heard));
+            return Some((standing.heard, text, true));
+        }
+        (is_busy && standing.since.elapsed() > self.role.patience()).then(|| {
+            let text = format!("it has made no progress for {}", lasted(standing.since));
+            (standing.since, text, self.role == Role::Vital)
+        })
+    }
+
+    /// What keeps the actor from working, with its name, and since when.
+    pub(crate) fn trouble(&self) -> Option<(Instant, String)> {
+        let standing = self.standing.lock();
+        let failure = standing.trouble.as_ref().zip(standing.last_error.as_ref());
+        let failure = failure.map(|(trouble, (_, error))| (trouble.since, error.clone()));
+        let (since, text) = failure.or_else(|| self.stall(&standing).map(|(since, text, _)| (since, text)))?;
+        Some((since, format!("{}: {text}", self.name)))
+    }
+
+    fn children(&self) -> Vec<Arc<Place>> {
+        self.children.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Fails if an actor at or below this place is stalled in a way that a new process would end. A store that does not
+    /// answer is no such reason.
+    pub fn check_live(&self) -> Result<(), String> {
+        if let Some((_, why, true)) = self.stall(&self.standing.lock()) {
+            return Err(format!("the actor \"{}\" is stalled: {why}", self.name));
+        }
+        self.children().iter().try_for_each(|child| child.check_live())
+    }
+
+    /// The actors at and below this place, each before its children; with `only`, those of no other deployment.
+    pub fn views(&self, only: Option<&DeploymentName>) -> Vec<ActorView> {
+        let mut views = Vec::new();
+        self.add_views(0, only, &mut views);
+        views
+    }
+
+    fn add_views(&self, depth: u32, only: Option<&DeploymentName>, views: &mut Vec<ActorView>) {
+        let (deployment, replica_set) = match &self.subject {
+            Subject::Node => (None, None),
+            Subject::Deployment(name) => (Some(name.clone()), None),
+            Subject::Set(id) => (Some(id.deployment().clone()), Some(id.clone())),
+        };
+        if only.zip(deployment.as_ref()).is_some_and(|(only, own)| only != own) {
+            return;
+        }
+        let standing = self.standing.lock();
+        let (state, error) = match (self.stall(&standing), standing.state) {
+            (Some((_, why, _)), _) => (ActorState::Stalled, Some((self.host.clock.now_ms(), why))),
+            (None, state @ (ActorState::Restarting | ActorState::Fenced)) => (state, standing.last_error.clone()),
+            (None, _) if standing.trouble.is_some() => (ActorState::Failing, standing.last_error.clone()),
+            (None, state) => (state, standing.last_error.clone()),
+        };
+        views.push(ActorView {
+            name: self.name.to_owned(),
+            depth,
+            deployment,
+            replica_set,
+            state,
+            restarts: standing.restarts,
+            last_error_at: error.as_ref().map(|(ms, _)| rfc3339(*ms)),
+            last_error: error.map(|(_, text)| redact::text(&text)),
+        });
+        drop(standing);
+        self.children()
+            .iter()
+            .for_each(|child| child.add_views(depth + 1, only, views));
+    }
+}

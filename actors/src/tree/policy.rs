@@ -1,0 +1,91 @@
+//! Decides what follows a failure, and when an actor counts as stalled. Pure.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use headwater_backup::base::work::Fault;
+use headwater_host::Backoff;
+use tokio::time::Instant;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
+/// How often a blocked actor is retried: a user may have removed the cause.
+const BLOCKED_PAUSE: Duration = Duration::from_secs(30);
+/// An actor that has succeeded, and then run for this long, starts again with the shortest back-off.
+const STEADY: Duration = Duration::from_secs(60);
+/// So many failures within [`STEADY`] are no coincidence. With the back-off, a lasting one reaches it within two seconds.
+const FAILURES_MAX: usize = 5;
+/// An actor is heard at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice that, its thread is stuck.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// What an actor is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It serves the whole node, and each of its waits has a deadline of seconds.
+    Vital,
+    /// It serves the whole node, and may wait long for the store or another service.
+    Patient,
+    /// It serves one deployment, whose failures must not end the backups of the others.
+    OfDeployment,
+}
+
+impl Role {
+    /// After this time without any progress, a step is stalled.
+    pub(super) fn patience(self) -> Duration {
+        match self {
+            // Several times its longest deadline.
+            Role::Vital => Duration::from_secs(120),
+            // A request to a bucket is retried for minutes, and a snapshot waits ten for the head.
+            Role::Patient | Role::OfDeployment => Duration::from_secs(1800),
+        }
+    }
+}
+
+/// What follows a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// Build the actor again after this pause.
+    Rebuild(Duration),
+    /// Leave it to the supervisor, which will learn that the replica set has another owner.
+    Leave,
+    /// End the process, so that another daemon takes over.
+    EndProcess,
+}
+
+/// The failures of one actor.
+pub(super) struct Failures {
+    role: Role,
+    backoff: Backoff,
+    recent: VecDeque<Instant>,
+}
+
+impl Failures {
+    pub fn new(role: Role) -> Failures {
+        Failures {
+            role,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+            recent: VecDeque::new(),
+        }
+    }
+
+    /// Whether the last failure is worth a line in the log: the 1st, 2nd, 4th and so on, since a trouble may last for days.
+    pub fn is_news(&self) -> bool {
+        self.backoff.failures().is_power_of_two()
+    }
+
+    /// Decides about another failure. `has_succeeded`: the actor has succeeded since the one before.
+    pub fn decide(&mut self, fault: &Fault, has_succeeded: bool, now: Instant) -> Verdict {
+        self.recent.retain(|at| now - *at < STEADY);
+        if has_succeeded && self.recent.is_empty() {
+            self.backoff.reset();
+        }
+        self.recent.push_back(now);
+        let pause = self.backoff.next_pause();
+        match fault {
+            _ if self.role != Role::OfDeployment && self.recent.len() >= FAILURES_MAX => Verdict::EndProcess,
+            Fault::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,
+            Fault::Blocked(_) => Verdict::Rebuild(BLOCKED_PAUSE),
+            Fault::Retry(_) | Fault::Fenced(_) => Verdict::Rebuild(pause),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Keeps an actor alive: builds it from durable state, runs it, and after a fault or a panic builds it again.
+//!
+//! `actix::Supervisor` is not used, because it does not survive a panic and would keep the old struct. The loop runs in the
+//! child's own task, so a restart needs no message to the supervisor, which could be lost.
+
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+
+use actix::{AsyncContext, Context};
+use futures::FutureExt;
+use headwater_backup::base::work::Fault;
+use headwater_host::spawn::panic_text;
+use headwater_host::{ExitReason, Lane, Task};
+use headwater_model::limits;
+use headwater_protocol::actors::ActorState;
+use tokio::time::Instant;
+use tracing::Instrument;
+
+use super::policy::{Failures, Verdict};
+use super::steps::Watcher;
+use super::{Link, Place, Subject, Supervised};
+
+/// A running actor. Dropping this ends the actor and its children at their next await, which their work must tolerate.
+#[must_use = "the actor ends when this is dropped"]
+pub struct Child {
+    pub(crate) place: Arc<Place>,
+    task: Task<()>,
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Place {
+    /// Starts a child of the actor at this place.
+    pub(crate) fn supervise<A: Supervised>(
+        &self,
+        lane: Lane,
+        subject: Subject,
+        link: &Link<A>,
+        given: A::Given,
+    ) -> Child {
+        self.add_child(A::NAME, A::ROLE, subject).occupy(lane, link, given)
+    }
+
+    /// Starts a child that serves the whole node, gets no messages, and is quick enough for the control lane.
+    pub(crate) fn supervise_timer<A: Supervised>(&self, given: A::Given) -> Child {
+        self.supervise::<A>(Lane::Control, Subject::Node, &Link::new(&self.host), given)
+    }
+
+    /// Starts the actor of this place.
+    pub(crate) fn occupy<A: Supervised>(self: Arc<Self>, lane: Lane, link: &Link<A>, given: A::Given) -> Child {
+        let span = match &self.subject {
+            Subject::Node => tracing::info_span!(parent: None, "task", name = A::NAME),
+            Subject::Deployment(name) => tracing::info_span!(parent: None, "task", deployment = %name, name = A::NAME),
+            Subject::Set(id) => tracing::info_span!(parent: None, "task", set = %id, name = A::NAME),
+        };
+        let (place, link) = (self.clone(), link.clone());
+        let task = self
+            .host
+            .spawn_local(lane, move || keep_alive(place, link, given).instrument(span));
+        Child { place: self, task }
+    }
+}
+
+async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::Given) {
+    let mut failures = Failures::new(A::ROLE);
+    loop {
+        let mut life = Box::pin(run(&place, &link, given.clone()));
+        let polled = poll_fn(|cx| {
+            place.host.lanes.before_poll(A::NAME);
+            life.as_mut().poll(cx)
+        });
+        let ended = AssertUnwindSafe(polled).catch_unwind().await;
+        drop(life);
+        let fault = ended.unwrap_or_else(|panic| Fault::Retry(format!("panicked: {}", panic_text(&*panic))));
+        let verdict = failures.decide(&fault, !place.has_trouble(), Instant::now());
+        place.failed(&fault.to_string(), matches!(fault, Fault::Blocked(_)));
+        match verdict {
+            Verdict::Rebuild(pause) => {
+                if failures.is_news() {
+                    tracing::warn!("{} failed and is retried: {fault}", A::NAME);
+                }
+                place.enter(ActorState::Restarting);
+                tokio::time::sleep(pause).await;
+                place.enter(ActorState::Starting);
+            }
+            Verdict::Leave => return place.enter(ActorState::Fenced),
+            Verdict::EndProcess => {
+                let text = format!(
+                    "the actor \"{}\" keeps failing, so another daemon shall take over: {fault}",
+                    A::NAME
+                );
+                return place.host.exit.exit(ExitReason::Defect(text));
+            }
+        }
+    }
+}
+
+/// One life of an actor. Messages that arrive while it is built wait in its mailbox.
+#[expect(clippy::disallowed_methods, reason = "this is the way that the others must take")]
+async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given) -> Fault {
+    let mut ctx = Context::new();
+    ctx.set_mailbox_capacity(limits::MAILBOX_CAPACITY);
+    link.connect(ctx.address());
+    let mut actor = match Watcher(None).watch(place, A::build(given, place)).await {
+        Ok(actor) => actor,
+        Err(fault) => return fault,
+    };
+    actor.wake_after(A::FIRST_STEP_AFTER, &mut ctx);
+    let mut running = ctx.into_future(actor);
+    if let Err(panic) = AssertUnwindSafe(&mut running).catch_unwind().await {
+        // An actor handles the rest of its mailbox when it is dropped. A second panic during the first would end the process.
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
+        resume_unwind(panic);
+    }
+    let fault = place.fault.lock().take();
+    fault.unwrap_or_else(|| Fault::Retry("ended".to_owned()))
+}

@@ -1,0 +1,267 @@
+//! The policy, with an actor whose steps follow a script. Time is paused, and every lane is the test's thread.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler};
+use headwater_backup::base::metrics::Metrics;
+use headwater_backup::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_host::{Exit, ExitReason, Host, Lane};
+use headwater_model::limits;
+use headwater_protocol::actors::ActorState;
+use parking_lot::Mutex;
+use tokio::task::LocalSet;
+
+use super::*;
+
+#[derive(Clone, Copy)]
+enum Act {
+    Panic,
+    Fail,
+    Block,
+    Fence,
+    /// Fails after two minutes, as a request to a store that does not answer.
+    TimeOut,
+    Hang,
+}
+
+/// What the steps do, and what was seen. Once the script has ended, every step succeeds.
+#[derive(Default)]
+struct Script {
+    acts: Mutex<VecDeque<Act>>,
+    achieved: AtomicU64,
+    steps: AtomicU64,
+    messages: AtomicU64,
+    exits: Mutex<Vec<ExitReason>>,
+}
+
+impl Exit for Script {
+    fn exit(&self, reason: ExitReason) {
+        self.exits.lock().push(reason);
+    }
+}
+
+struct Acting(Arc<Script>);
+
+impl Work for Acting {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.0.steps.fetch_add(1, Ordering::Relaxed);
+        let act = self.0.acts.lock().pop_front();
+        match act {
+            None => Ok(NextStep::Idle),
+            Some(Act::Panic) => panic!("injected"),
+            Some(Act::Fail) => Err(Fault::Retry("failed".into())),
+            Some(Act::Block) => Err(Fault::Blocked("blocked".into())),
+            Some(Act::Fence) => Err(Fault::Fenced("stale".into())),
+            Some(Act::TimeOut) => {
+                pass(120).await;
+                Err(Fault::Retry("timed out".into()))
+            }
+            Some(Act::Hang) => std::future::pending().await,
+        }
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let script = self.0.clone();
+        Some(Box::new(move || Progress {
+            achieved: script.achieved.load(Ordering::Relaxed),
+            activity: Some(0),
+        }))
+    }
+}
+
+struct Scripted<const IS_VITAL: bool>(Steps<Acting>, Arc<Script>);
+
+impl<const IS_VITAL: bool> Actor for Scripted<IS_VITAL> {
+    type Context = Context<Self>;
+}
+
+impl<const IS_VITAL: bool> Supervised for Scripted<IS_VITAL> {
+    const NAME: &'static str = "scripted";
+    const ROLE: Role = if IS_VITAL { Role::Vital } else { Role::OfDeployment };
+    type Given = Arc<Script>;
+    type Work = Acting;
+
+    async fn build(script: Arc<Script>, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(Scripted(Steps::new(Acting(script.clone()), place), script))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Acting> {
+        &mut self.0
+    }
+}
+
+impl<const IS_VITAL: bool> Handler<ControlChanged> for Scripted<IS_VITAL> {
+    type Result = ();
+
+    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
+        self.1.messages.fetch_add(1, Ordering::Relaxed);
+        self.wake(ctx);
+    }
+}
+
+struct Run<const IS_VITAL: bool> {
+    script: Arc<Script>,
+    link: Link<Scripted<IS_VITAL>>,
+    child: Child,
+}
+
+impl<const IS_VITAL: bool> Run<IS_VITAL> {
+    fn of(acts: &[Act]) -> Self {
+        let script = Arc::new(Script {
+            acts: Mutex::new(acts.iter().copied().collect()),
+            ..Script::default()
+        });
+        let host = Host {
+            exit: script.clone(),
+            ..Host::real().unwrap()
+        };
+        let role = Scripted::<IS_VITAL>::ROLE;
+        let (place, link) = (
+            Place::new(&host, &Metrics::default(), "scripted", role, Subject::Node),
+            Link::new(&host),
+        );
+        let child = place.occupy(Lane::Here, &link, script.clone());
+        Run { script, link, child }
+    }
+
+    fn shown(&self) -> (ActorState, u64) {
+        let view = self.child.place.views(None).remove(0);
+        (view.state, view.restarts)
+    }
+
+    fn trouble_seconds(&self) -> Option<u64> {
+        self.child.place.trouble().map(|(since, _)| since.elapsed().as_secs())
+    }
+}
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+fn paused(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
+    LocalSet::new().block_on(&runtime.unwrap(), test);
+}
+
+#[test]
+fn an_actor_is_rebuilt_after_a_panic_and_a_fault_and_ends_when_fenced() {
+    paused(async {
+        let run = Run::<false>::of(&[Act::Panic, Act::Fail, Act::Fence]);
+        pass(600).await;
+        assert_eq!(
+            (run.shown(), run.script.steps.load(Ordering::Relaxed)),
+            ((ActorState::Fenced, 2), 3)
+        );
+        assert_eq!(run.child.place.metrics.restarts.get(), 2);
+    });
+}
+
+#[test]
+fn only_a_child_of_the_node_that_keeps_failing_ends_the_process() {
+    paused(async {
+        let (of_deployment, twice) = (Run::<false>::of(&[Act::Panic; 9]), Run::<true>::of(&[Act::Panic; 2]));
+        let (always, rarely) = (Run::<true>::of(&[Act::Panic; 9]), Run::<true>::of(&[Act::TimeOut; 9]));
+        pass(2000).await;
+        assert_eq!((of_deployment.shown().1, twice.shown().1, rarely.shown().1), (9, 2, 9));
+        assert!(
+            [of_deployment.script, twice.script, rarely.script]
+                .iter()
+                .all(|script| script.exits.lock().is_empty())
+        );
+        let exits = always.script.exits.lock();
+        assert!(matches!(&exits[..], [reason] if reason.code() == 70 && reason.text().contains("panicked: injected")));
+    });
+}
+
+#[test]
+fn an_actor_that_fails_slowly_keeps_its_trouble_until_it_succeeds() {
+    paused(async {
+        let run = Run::<false>::of(&[Act::TimeOut; 3]);
+        pass(350).await;
+        assert_eq!((run.shown().0, run.trouble_seconds()), (ActorState::Failing, Some(230)));
+        pass(20).await;
+        assert_eq!((run.shown(), run.trouble_seconds()), ((ActorState::Idle, 3), None));
+    });
+}
+
+#[test]
+fn progress_ends_a_passing_fault_during_a_long_step_but_no_blocking_one() {
+    paused(async {
+        let runs = [Act::Fail, Act::Block].map(|first| Run::<false>::of(&[first, Act::Hang]));
+        pass(100).await;
+        assert!(
+            runs.iter().all(|run| run.trouble_seconds().is_some()),
+            "time alone is no success"
+        );
+        runs.iter()
+            .for_each(|run| run.script.achieved.store(1, Ordering::Relaxed));
+        pass(10).await;
+        assert_eq!(runs.map(|run| run.trouble_seconds()), [None, Some(110)]);
+    });
+}
+
+#[test]
+fn a_step_without_progress_is_a_trouble_and_only_a_vital_one_fails_the_liveness() {
+    paused(async {
+        let (vital, other) = (Run::<true>::of(&[Act::Hang]), Run::<false>::of(&[Act::Hang]));
+        pass(100).await;
+        assert_eq!(vital.child.place.check_live(), Ok(()));
+        pass(1800).await;
+        assert!(vital.child.place.check_live().unwrap_err().contains("no progress"));
+        assert_eq!(
+            (other.shown().0, other.trouble_seconds()),
+            (ActorState::Stalled, Some(1900))
+        );
+        assert_eq!(
+            other.child.place.check_live(),
+            Ok(()),
+            "it may wait for a store that does not answer"
+        );
+    });
+}
+
+#[test]
+fn a_thread_that_does_not_run_its_actors_fails_the_liveness() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap();
+    let thread = LocalSet::new();
+    let run = thread.block_on(&runtime, async { Run::<false>::of(&[]) });
+    let live_after = async |seconds| {
+        pass(seconds).await;
+        run.child.place.check_live()
+    };
+    assert_eq!(thread.block_on(&runtime, live_after(600)), Ok(()));
+    assert!(
+        runtime
+            .block_on(live_after(61))
+            .unwrap_err()
+            .contains("its thread has been stuck")
+    );
+    assert_eq!(thread.block_on(&runtime, live_after(1)), Ok(()));
+}
+
+#[test]
+fn a_mailbox_is_bounded_and_answers_during_a_step_and_a_lost_hint_only_delays() {
+    paused(async {
+        let (busy, idle) = (Run::<false>::of(&[Act::Hang]), Run::<false>::of(&[]));
+        pass(1).await;
+        (0..1000).for_each(|_| busy.link.clone().hint(ControlChanged));
+        pass(1).await;
+        assert_eq!(
+            busy.script.messages.load(Ordering::Relaxed),
+            limits::MAILBOX_CAPACITY as u64
+        );
+        assert_eq!(idle.script.steps.load(Ordering::Relaxed), 1);
+        pass(10).await;
+        assert_eq!(idle.script.steps.load(Ordering::Relaxed), 2);
+    });
+}

@@ -1,0 +1,194 @@
+//! API keys: checks, creates and revokes them.
+
+use std::collections::BTreeSet;
+
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, Key};
+use headwater_model::{DeploymentName, KeyName, KeyRole};
+use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+
+/// The caller, identified by its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    /// The name of the key.
+    pub name: KeyName,
+    /// The public part of the key.
+    pub id: String,
+    /// The role that the key gives.
+    pub role: KeyRole,
+    /// The deployments that the key is for; empty for all.
+    pub scope: BTreeSet<DeploymentName>,
+}
+
+impl Principal {
+    /// Whether the key is for this deployment.
+    pub fn covers(&self, deployment: &DeploymentName) -> bool {
+        self.scope.is_empty() || self.scope.contains(deployment)
+    }
+
+    /// Whether the key is for this subject: `DEPLOYMENT`, `DEPLOYMENT/SET`, or either before a colon and a text. A
+    /// subject that belongs to no deployment needs a key for all deployments.
+    pub fn covers_subject(&self, subject: &str) -> bool {
+        let deployment = deployment_of_subject(subject);
+        self.scope.is_empty() || DeploymentName::new(deployment).is_ok_and(|name| self.scope.contains(&name))
+    }
+}
+
+/// The part of a subject that names its deployment, if it has one.
+pub(crate) fn deployment_of_subject(subject: &str) -> &str {
+    subject.split([':', '/']).next().unwrap_or_default()
+}
+
+/// API keys, and the audit log.
+pub struct Access {
+    pub(crate) ctx: NodeContext,
+}
+
+impl Access {
+    /// The caller with this key; `None` if the key is not known.
+    pub fn bearer(&self, key: &str) -> Option<Principal> {
+        let state = self.ctx.control.state();
+        let id = key_id(key)?;
+        let known = state.keys.get(id)?;
+        // `blake3::Hash` compares in constant time.
+        let fits = blake3::Hash::from_hex(&known.hash).is_ok_and(|hash| hash == blake3::hash(key.as_bytes()));
+        fits.then(|| Principal {
+            name: known.name.clone(),
+            id: id.to_owned(),
+            role: known.role,
+            scope: known.scope.clone(),
+        })
+    }
+
+    /// Authorizes a key that is in a file of this node, for all deployments. Calling this again changes nothing. If the
+    /// file was replaced, the former key of that name is revoked.
+    pub async fn admit(&self, key: &str, role: KeyRole, name: &str) -> Result<(), Refusal> {
+        let name = KeyName::new(name).map_err(Refusal::internal)?;
+        if self.bearer(key).is_some_and(|bearer| bearer.role == role) {
+            return Ok(());
+        }
+        let id = key_id(key).ok_or_else(|| Refusal::new(RefusalKind::Invalid, "a key has the form hw_ID_SECRET"))?;
+        let control = &self.ctx.control;
+        if let Some(former) = self.id_of(&name).filter(|former| former != id) {
+            submit(control, Command::RemoveKey { id: former }).await?;
+        }
+        let key = Key {
+            name,
+            role,
+            scope: BTreeSet::new(),
+            hash: hash(key),
+            created_ms: self.ctx.now_ms(),
+        };
+        let id = id.to_owned();
+        submit(control, Command::AddKey { id, key }).await.map(drop)
+    }
+
+    /// Creates a key. Only this answer has its secret.
+    pub async fn create_key(&self, request: CreateKey) -> Result<CreatedKey, Refusal> {
+        check(&request)?;
+        let (mut id, mut secret) = ([0; 4], [0; 32]);
+        let entropy = &self.ctx.host.entropy;
+        entropy.fill(&mut id);
+        entropy.fill(&mut secret);
+        let text = key_text(id, secret);
+        let id = key_id(&text).unwrap_or_default().to_owned();
+        let key = Key {
+            name: request.name,
+            role: request.role,
+            scope: request.deployments.into_iter().collect(),
+            hash: hash(&text),
+            created_ms: self.ctx.now_ms(),
+        };
+        let view = view(&id, &key);
+        submit(&self.ctx.control, Command::AddKey { id, key }).await?;
+        Ok(CreatedKey { key: text, view })
+    }
+
+    /// All keys, by their names.
+    pub fn keys(&self) -> Vec<KeyView> {
+        let state = self.ctx.control.state();
+        let mut views: Vec<_> = state.keys.iter().map(|(id, key)| view(id, key)).collect();
+        views.sort_by(|a, b| a.name.cmp(&b.name));
+        views
+    }
+
+    /// Revokes a key at once.
+    pub async fn revoke_key(&self, name: &KeyName) -> Result<(), Refusal> {
+        let id = self.id_of(name).ok_or_else(|| not_found("key", name))?;
+        submit(&self.ctx.control, Command::RemoveKey { id }).await.map(drop)
+    }
+
+    fn id_of(&self, name: &KeyName) -> Option<String> {
+        let state = self.ctx.control.state();
+        let found = state.keys.iter().find(|(_, key)| key.name == *name);
+        found.map(|(id, _)| id.clone())
+    }
+}
+
+/// An agent's key can fetch the connection strings of its deployments, so it must name them. An administrator can
+/// create keys for any deployment, so limiting its own key would protect nothing.
+fn check(request: &CreateKey) -> Result<(), Refusal> {
+    let message = match (request.role, request.deployments.is_empty()) {
+        (KeyRole::Agent, true) => "an agent's key names the deployments that it may back up",
+        (KeyRole::Admin, false) => "an administrator's key is for all deployments",
+        _ => return Ok(()),
+    };
+    Err(Refusal::new(RefusalKind::Invalid, message))
+}
+
+fn hash(key: &str) -> String {
+    blake3::hash(key.as_bytes()).to_hex().to_string()
+}
+
+fn view(id: &str, key: &Key) -> KeyView {
+    KeyView {
+        name: key.name.clone(),
+        id: id.to_owned(),
+        role: key.role,
+        deployments: key.scope.iter().cloned().collect(),
+        created: rfc3339(key.created_ms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_covers_what_lies_in_its_scope_and_nothing_that_is_of_none() {
+        let bearer = |scope: &[&str]| Principal {
+            name: "n".parse().unwrap(),
+            id: "ab".to_owned(),
+            role: KeyRole::Viewer,
+            scope: scope.iter().map(|name| name.parse().unwrap()).collect(),
+        };
+        for subject in ["shop", "shop/rs0", "shop: text", "shop/rs0: text"] {
+            assert!(bearer(&["shop"]).covers_subject(subject) && bearer(&[]).covers_subject(subject));
+            assert!(!bearer(&["blog"]).covers_subject(subject), "{subject}");
+        }
+        for subject in ["", "node 2 at shop:1 does not answer", "1", "shopping"] {
+            assert!(!bearer(&["shop"]).covers_subject(subject), "{subject}");
+        }
+    }
+
+    #[test]
+    fn agents_are_kept_to_deployments_and_administrators_are_not() {
+        let request = |role, deployments: &[&str]| CreateKey {
+            name: "n".parse().unwrap(),
+            role,
+            deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
+        };
+        for role in KeyRole::ALL {
+            assert_eq!(check(&request(role, &[])).is_ok(), role != KeyRole::Agent, "{role}");
+            assert_eq!(
+                check(&request(role, &["shop"])).is_ok(),
+                role != KeyRole::Admin,
+                "{role}"
+            );
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Requests of agents: for orders, and with data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use headwater_actors::leader::Leadership;
+use headwater_actors::node::agent_registry::Agents;
+use headwater_actors::node::failure_detector::Peers;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::source_guard;
+use headwater_backup::base::submit::submit;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::node::sharding;
+use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_protocol::agent::{
+    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind,
+};
+use serde::de::DeserializeOwned;
+
+use crate::router::Router;
+use crate::router::{LONG, SHORT};
+
+/// Gives agents their orders, and takes their data.
+pub struct Ingest {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) agents: Arc<Agents>,
+    pub(crate) leadership: Arc<Leadership>,
+}
+
+impl Ingest {
+    /// The deployments that an agent shall stream: those of which it has the lease, limited to the scope of its key.
+    pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, Refusal> {
+        let scope = request.scope.clone();
+        let within = |name: &DeploymentName| scope.is_empty() || scope.contains(name);
+        request.clusters.retain(|report| within(&report.deployment));
+        request.faults.retain(|fault| within(&fault.deployment));
+        request.tried.retain(|tried| within(&tried.deployment));
+        self.agents.record(request.clone()).await;
+        let mut states = self.ctx.control.watch();
+        let deployments = states.borrow().deployments.len();
+        let mut reply = self.orders_of_leader(&request).await?;
+        if request.wait_ms > 0 && reply.deployments.is_empty() && reply.trials.is_empty() {
+            let has_news = |state: &Arc<State>| {
+                state.deployments.len() > deployments || state.leases.values().any(|lease| lease.agent == request.agent)
+            };
+            let wait = Duration::from_millis(request.wait_ms.min(limits::ORDERS_MAX_WAIT_MS));
+            let news = states.wait_for(has_news).map(|state| state.is_ok());
+            if tokio::time::timeout(wait, news).await == Ok(true) {
+                reply = self.orders_of_leader(&request).await?;
+            }
+        }
+        // Filtered again, because an order contains a password: the agent may claim the id of another one, or its key
+        // may have been replaced by one with a smaller scope.
+        reply.deployments.retain(|order| within(&order.deployment));
+        reply.trials.retain(|order| within(&order.deployment));
+        Ok(reply)
+    }
+
+    async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
+        match self.router.try_call_leader(PeerRequest::Orders(request.clone())).await {
+            // Without a leader the agents go on as they are.
+            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Ok(self.local_orders(&request.agent)),
+            answer => answer,
+        }
+    }
+
+    /// Answers a request for orders as the leader.
+    pub(crate) async fn orders_here(&self, request: OrdersRequest) -> OrdersReply {
+        let agent = request.agent.clone();
+        sharding::record_clusters(&self.ctx, &request).await;
+        self.agents.record(request).await;
+        self.leadership.grant_leases().await;
+        self.local_orders(&agent)
+    }
+
+    /// The orders for an agent, according to this node's copy of the control state.
+    fn local_orders(&self, agent: &str) -> OrdersReply {
+        let state = self.ctx.control.state();
+        let leased = |name| state.leases.get(name).is_some_and(|lease| lease.agent == agent);
+        let orders = state.deployments.iter().filter(|(name, d)| d.active && leased(name));
+        let deployments = orders.map(|(name, d)| DeploymentOrder {
+            deployment: name.clone(),
+            uri: d.uri.clone(),
+            members: sharding::orders(d),
+            stored_as: d.stored_as.clone(),
+            seeds: seeds(&state, name, d),
+        });
+        OrdersReply {
+            deployments: deployments.collect(),
+            trials: self.agents.known().trials_of(&state, agent),
+        }
+    }
+
+    /// Lets the owner of a replica set answer the call of an agent.
+    pub async fn call_of_agent<T: DeserializeOwned>(
+        &self,
+        set: &ReplicaSetId,
+        call: PeerRequest,
+        frame: Bytes,
+    ) -> Result<T, Refusal> {
+        if let PeerRequest::Open(_, request) = &call {
+            self.register(set, request).await?;
+        }
+        let patience = match call {
+            PeerRequest::Open(..) | PeerRequest::Poll(..) => SHORT,
+            // The others bring data.
+            _ => LONG,
+        };
+        self.router.call_owner(set, call, frame, patience).await
+    }
+
+    /// Checks the source of a stream that an agent opens, and registers its replica set if it is new.
+    async fn register(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<(), Refusal> {
+        let state = self.ctx.control.state();
+        let deployment = state.deployments.get(set.deployment());
+        let deployment = deployment.ok_or_else(|| not_found("deployment", set.deployment()))?;
+        if !deployment.active {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("deployment {} is stopped", set.deployment()),
+            ));
+        }
+        source_guard::check_source(set.set(), &request.members, &self.ctx.tuning.backing_sets)?;
+        sharding::check_belongs(&state, deployment, set)?;
+        let known = state.replica_sets.get(set).map(|record| &record.source_version);
+        // A source can be upgraded in place. For a replica set that is known, the command changes only the version.
+        if known != Some(&request.server_version) {
+            let looks = self.peers.health();
+            let node = placement::choose(&state, &looks, self.ctx.tuning.node_timeouts);
+            let command = Command::RegisterReplicaSet {
+                set: set.clone(),
+                node: node.unwrap_or(self.ctx.node),
+                source_version: request.server_version.clone(),
+            };
+            let submitted = submit(&self.ctx.control, command).await;
+            // Without a leader, a known replica set is still backed up. The next stream reports its version again.
+            if known.is_none() {
+                submitted?;
+                tracing::info!(%set, server = %request.server_version, "a replica set is protected from now on");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Where the servers that a deployment's connection string should lead to were last seen.
+fn seeds(state: &State, name: &DeploymentName, deployment: &Deployment) -> Option<MemberOrder> {
+    if deployment.sharding.is_some() {
+        let config = checkpoints::config_server_set(state, name)?;
+        return sharding::orders(deployment)
+            .into_iter()
+            .find(|member| member.set == config.set());
+    }
+    let mut sets = state.replica_sets.range(ReplicaSetId::all_of(name));
+    let (stored, record) = sets.find(|(_, record)| !record.members.is_empty())?;
+    let renamed = deployment.stored_as.iter().find(|(_, former)| *former == stored.set());
+    Some(MemberOrder {
+        set: renamed.map_or(stored.set(), |(present, _)| present).to_owned(),
+        hosts: record.members.clone(),
+    })
+}

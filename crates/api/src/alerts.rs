@@ -1,0 +1,152 @@
+//! Alerts as users see and acknowledge them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use headwater_backup::base::channels::TEST;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::submit::submit;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::notifier::view;
+use headwater_cluster::alerts::{self, Alert, AlertInputs, Trouble};
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, State};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::integrity::{AlertEvent, AlertView, ChannelTest};
+
+use crate::router::LONG;
+use crate::router::Router;
+use crate::status::StatusViews;
+use crate::survey::Survey;
+
+/// An alert that has not begun yet, because the trouble may pass by itself.
+fn pending(state: &State, trouble: &Trouble, now_ms: i64) -> AlertView {
+    let begun_ms = trouble.since_ms.unwrap_or(now_ms);
+    let alert = Alert::begun(&trouble.kind, &trouble.subject, &trouble.text, begun_ms);
+    AlertView {
+        pending: true,
+        ..view(state, &trouble.id, &alert)
+    }
+}
+
+impl StatusViews {
+    /// Like [`Alerts::alerts`], from a survey that was already made.
+    pub(crate) fn all_alerts(&self, state: &State, survey: &Survey) -> Vec<AlertView> {
+        let (sights, now_ms) = (survey.sights(self), self.ctx.now_ms());
+        let is_open = |id: &str| state.alerts.get(id).is_some_and(|alert| alert.ended_ms.is_none());
+        let mut troubles = self.troubles_now(state, &sights);
+        // An alert that is over is shown as ended, although the leader records that only within seconds.
+        let planned = alerts::plan(state, &sights, &troubles, now_ms).into_iter();
+        let over: BTreeSet<String> = planned
+            .filter_map(|command| match command {
+                Command::EndAlert { id, .. } => Some(id),
+                _ => None,
+            })
+            .collect();
+        troubles.retain(|trouble| !is_open(&trouble.id));
+        let new = troubles.iter().map(|trouble| pending(state, trouble, now_ms));
+        // A trouble that has returned is listed once.
+        let is_new = |id: &str| troubles.iter().any(|trouble| trouble.id == id);
+        let known = state.alerts.iter().filter(|(id, _)| !is_new(id));
+        let mut known: Vec<(&String, Alert)> = known.map(|(id, alert)| (id, alert.clone())).collect();
+        for (_, alert) in known.iter_mut().filter(|(id, _)| over.contains(*id)) {
+            alert.ended_ms = Some(now_ms);
+        }
+        known.sort_by_key(|(_, alert)| (alert.ended_ms.is_some(), std::cmp::Reverse(alert.begun_ms)));
+        new.chain(known.iter().map(|(id, alert)| view(state, id, alert)))
+            .collect()
+    }
+
+    /// All present troubles, however short they have lasted.
+    fn troubles_now(&self, state: &State, sights: &AlertInputs) -> Vec<Trouble> {
+        let limits = self.ctx.tuning.thresholds.at_once();
+        alerts::evaluate(state, sights, &limits, self.ctx.now_ms())
+    }
+}
+
+/// Lists and acknowledges alerts.
+pub struct Alerts {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) status: Arc<StatusViews>,
+}
+
+impl Alerts {
+    /// All present troubles and the alerts that ended: open ones first, then the newest.
+    pub async fn alerts(&self) -> Result<Vec<AlertView>, Refusal> {
+        let state = self.ctx.control.state();
+        let survey = self.status.survey(&state, None).await.require_complete()?;
+        Ok(self.status.all_alerts(&state, &survey))
+    }
+
+    /// Records that a user takes care of an alert.
+    pub async fn acknowledge(&self, id: &str, message: &str) -> Result<AlertView, Refusal> {
+        let control = &self.ctx.control;
+        let missing = || Refusal::new(RefusalKind::NotFound, format!("there is no alert {id}"));
+        let state = control.state();
+        let survey = self.status.survey(&state, None).await.require_complete()?;
+        let found = self
+            .status
+            .all_alerts(&state, &survey)
+            .into_iter()
+            .find(|alert| alert.id == id);
+        if found.ok_or_else(missing)?.pending {
+            // A pending trouble becomes an alert at once, since a user already takes care of it.
+            let mut troubles = self.status.troubles_now(&state, &survey.sights(&self.status));
+            troubles.retain(|trouble| trouble.id == id);
+            for command in alerts::plan(&state, &AlertInputs::default(), &troubles, self.ctx.now_ms()) {
+                if matches!(&command, Command::BeginAlert { .. }) {
+                    submit(control, command).await?;
+                }
+            }
+        }
+        let command = Command::AcknowledgeAlert {
+            id: id.to_owned(),
+            message: message.to_owned(),
+        };
+        submit(control, command).await?;
+        let state = control.state();
+        let alert = state.alerts.get(id).map(|alert| view(&state, id, alert));
+        alert.ok_or_else(missing)
+    }
+
+    /// Lets the leader send a test notification to each of its channels. The answer is empty if it has none.
+    pub async fn test_channels(&self) -> Result<Vec<ChannelTest>, Refusal> {
+        self.router.call_leader(PeerRequest::TestChannels, LONG).await
+    }
+
+    /// Sends a test notification to each channel of this node.
+    pub(crate) async fn test_channels_here(&self) -> Vec<ChannelTest> {
+        let ctx = &self.ctx;
+        let alert = test_alert(&ctx.control.state().cluster, self.ctx.now_ms());
+        let tests = ctx.tuning.channels.0.iter().map(|channel| {
+            let sending = channel.send(&alert);
+            async move {
+                ChannelTest {
+                    channel: channel.name().to_owned(),
+                    error: sending.await.err().map(|unsent| unsent.why),
+                }
+            }
+        });
+        join_all(tests).await
+    }
+}
+
+/// The notification that shows users whether a channel works.
+fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
+    AlertView {
+        id: TEST.to_owned(),
+        event: AlertEvent::Begin,
+        cluster: cluster.to_owned(),
+        kind: TEST.to_owned(),
+        state: None,
+        pending: false,
+        subject: "notifications".to_owned(),
+        text: "notifications: this is a test by `headwater alerts test`, nothing is wrong".to_owned(),
+        begun: rfc3339(now_ms),
+        ended: None,
+        acknowledged: None,
+        undelivered: None,
+    }
+}

@@ -1,0 +1,326 @@
+//! Checks, as users request and see them.
+
+use std::sync::Arc;
+
+use headwater_actors::deployment::ownership::Ownership;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::restores;
+use headwater_cluster::integrity::{self as state, Damage, DamageKind};
+use headwater_cluster::scrub::{self, ScrubStep};
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, Response, State};
+use headwater_model::readable::bytes;
+use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_protocol::admin::{Destination, RestoreRequest};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::integrity::{
+    CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView, IntegrityStatus, ScrubView,
+    VerificationBase, VerificationRequest, VerificationView,
+};
+
+/// Starts and shows checks of the stored data.
+pub struct Verification {
+    pub(crate) ctx: NodeContext,
+    pub(crate) ownership: Arc<Ownership>,
+}
+
+impl Verification {
+    /// Requests a check; [`Verification::check`] shows its progress.
+    pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, Refusal> {
+        let set = self.chosen_set(name, request.replica_set.as_deref())?;
+        let kind = match (request.source, request.data) {
+            (true, full) => state::CheckKind::Source {
+                full,
+                dry_run: request.dry_run,
+            },
+            (false, true) => state::CheckKind::Data,
+            (false, false) => state::CheckKind::Structure,
+        };
+        self.ask_for(set, kind, request.snapshot.clone()).await
+    }
+
+    /// Requests a restore verification.
+    pub async fn start_verification(
+        &self,
+        name: &DeploymentName,
+        request: &VerificationRequest,
+    ) -> Result<CheckView, Refusal> {
+        let set = self.chosen_set(name, request.replica_set.as_deref())?;
+        let at = match &request.at {
+            None => None,
+            Some(at) => {
+                let request = RestoreRequest::everything(at.clone(), Destination::Archive);
+                let reader = self.ownership.to_read(&set).await?;
+                let planned = restores::replan_if_overtaken(async || restores::plan(&reader, &request).await);
+                Some(planned.await?.plan.until)
+            }
+        };
+        self.ask_for(set, state::CheckKind::RestoreVerification(at), None).await
+    }
+
+    /// One check.
+    pub async fn check(&self, name: &DeploymentName, set: Option<&str>, number: u64) -> Result<CheckView, Refusal> {
+        let set = self.chosen_set(name, set)?;
+        let state = self.ctx.control.state();
+        let known = state.integrity_of(&set).and_then(|known| known.checks.get(&number));
+        let check = known.ok_or_else(|| not_found("check", number))?;
+        Ok(view(&set, number, check))
+    }
+
+    /// The integrity of a replica set: its checks and its damage.
+    pub async fn check_status(&self, name: &DeploymentName, set: Option<&str>) -> Result<CheckStatus, Refusal> {
+        let id = self.chosen_set(name, set)?;
+        let stored = match self.ownership.to_read(&id).await {
+            Ok(set) => set.repository.blocks().stats().stored_bytes,
+            Err(_) => 0,
+        };
+        let state = self.ctx.control.state();
+        let known = state.integrity_of(&id).cloned().unwrap_or_default();
+        let checks: Vec<CheckView> = known
+            .checks
+            .iter()
+            .rev()
+            .map(|(n, check)| view(&id, *n, check))
+            .collect();
+        let last_verification = checks.iter().find(|check| {
+            check
+                .verification
+                .as_ref()
+                .is_some_and(|verification| verification.agree)
+        });
+        let verification_due = scrub::verification_due(&known, self.ctx.tuning.verification_interval_s).map(rfc3339);
+        Ok(CheckStatus {
+            scrub: scrub(
+                known.scrub_cycle.as_ref(),
+                stored,
+                self.ctx.tuning.scrub_schedule,
+                self.ctx.now_ms(),
+            ),
+            scrub_progress: describe_scrub(
+                known.scrub_cycle.as_ref(),
+                stored,
+                self.ctx.tuning.scrub_schedule,
+                self.ctx.now_ms(),
+            ),
+            next_verification: match &verification_due {
+                Some(due) => format!("the next is due at {due}"),
+                None => "none is scheduled".to_owned(),
+            },
+            next_verification_due: verification_due,
+            last_verification: last_verification.cloned(),
+            damage: known
+                .damage
+                .iter()
+                .map(|(object, damage)| damage_view(object, damage))
+                .collect(),
+            checks,
+            replica_set: id,
+        })
+    }
+
+    async fn ask_for(
+        &self,
+        set: ReplicaSetId,
+        kind: state::CheckKind,
+        snapshot: Option<headwater_model::SnapshotId>,
+    ) -> Result<CheckView, Refusal> {
+        let command = Command::AskCheck {
+            set: set.clone(),
+            token: self.ctx.host.entropy.number(),
+            kind,
+            snapshot,
+            asked_ms: self.ctx.now_ms(),
+        };
+        let Response::CheckAsked { number } = submit(&self.ctx.control, command).await? else {
+            return Err(Refusal::new(RefusalKind::Internal, "the check was not given a number"));
+        };
+        self.check(set.deployment(), Some(set.set()), number).await
+    }
+
+    fn chosen_set(&self, name: &DeploymentName, set: Option<&str>) -> Result<ReplicaSetId, Refusal> {
+        match set {
+            None => self.ctx.only_set(name),
+            Some(set) => {
+                let id = ReplicaSetId::new(name.clone(), set);
+                let id = id.map_err(Refusal::invalid)?;
+                match self.ctx.control.state().replica_sets.contains_key(&id) {
+                    true => Ok(id),
+                    false => Err(not_found("replica set", id)),
+                }
+            }
+        }
+    }
+}
+
+/// The progress of the daily scrub; `None` if it is switched off.
+fn scrub(
+    cycle: Option<&state::ScrubCycle>,
+    stored: u64,
+    rhythm: scrub::ScrubSchedule,
+    now_ms: i64,
+) -> Option<ScrubView> {
+    let next = match scrub::due(cycle, stored, rhythm, now_ms) {
+        ScrubStep::Off => return None,
+        ScrubStep::Wait { until_ms } => Some(rfc3339(until_ms)),
+        ScrubStep::Begin | ScrubStep::Read { .. } => None,
+    };
+    Some(ScrubView {
+        cycle_days: rhythm.cycle_days,
+        began: cycle.map(|cycle| rfc3339(cycle.begun_ms)),
+        bytes_read: cycle.map_or(0, |cycle| cycle.bytes),
+        bytes_total: stored,
+        complete: cycle.is_some_and(|cycle| cycle.whole),
+        next,
+    })
+}
+
+fn describe_scrub(cycle: Option<&state::ScrubCycle>, stored: u64, rhythm: scrub::ScrubSchedule, now_ms: i64) -> String {
+    let so_far = cycle.map_or_else(String::new, |cycle| {
+        let read = match cycle.whole {
+            true => "everything".to_owned(),
+            false => format!("{} of {}", bytes(cycle.bytes), bytes(stored.max(cycle.bytes))),
+        };
+        format!("; {read} read since {}", rfc3339(cycle.begun_ms))
+    });
+    let plan = match scrub::due(cycle, stored, rhythm, now_ms) {
+        ScrubStep::Off => return "the daily scrub is off: checks.fullScanInterval is 0".to_owned(),
+        ScrubStep::Begin => "a new cycle begins".to_owned(),
+        ScrubStep::Read { bytes: due } => format!("{} are due now", bytes(due)),
+        ScrubStep::Wait { until_ms } => format!("the next part is due at {}", rfc3339(until_ms)),
+    };
+    format!(
+        "everything within {} days, a part every day; {plan}{so_far}",
+        rhythm.cycle_days
+    )
+}
+
+/// A check as users see it.
+fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
+    let standing = &check.standing;
+    let counts = standing.counts;
+    let disagrees = standing
+        .verification
+        .as_ref()
+        .is_some_and(|verification| !verification.agree);
+    CheckView {
+        number,
+        replica_set: set.clone(),
+        kind: match check.kind {
+            state::CheckKind::Structure => CheckKind::Structure,
+            state::CheckKind::Data => CheckKind::Data,
+            state::CheckKind::Scrub => CheckKind::Scrub,
+            state::CheckKind::RestoreVerification(_) => CheckKind::RestoreVerification,
+            state::CheckKind::Source { .. } => CheckKind::Source,
+        },
+        snapshot: check.snapshot.clone(),
+        state: match standing.state {
+            state::CheckState::Running => CheckState::Running,
+            state::CheckState::Finished if standing.faults == 0 && !disagrees => CheckState::Sound,
+            state::CheckState::Finished => CheckState::Damaged,
+            state::CheckState::Failed => CheckState::Failed,
+        },
+        asked: rfc3339(check.asked_ms),
+        ended: standing.ended_ms.map(rfc3339),
+        seconds: standing.took_ms as f64 / 1000.0,
+        images: counts.images,
+        nodes: counts.nodes,
+        leaves: counts.leaves,
+        objects: counts.objects,
+        objects_total: counts.objects_total.max(counts.objects),
+        bytes: counts.bytes,
+        bytes_total: counts.bytes_total.max(counts.bytes),
+        entries: counts.entries,
+        faults: standing.faults,
+        repaired: standing.repaired,
+        findings: standing.findings.clone(),
+        verification: standing.verification.as_ref().map(|verification| VerificationView {
+            at: verification.at.into(),
+            ways: verification.ways.clone(),
+            bases: verification.bases.iter().map(base_view).collect(),
+            agree: verification.agree,
+            documents: verification.documents,
+            bytes: verification.bytes,
+        }),
+        documents: standing.comparison.as_ref().map(|comparison| comparison.documents),
+        error: standing.error.clone(),
+    }
+}
+
+fn base_view(base: &state::VerificationBase) -> VerificationBase {
+    VerificationBase {
+        snapshot: base.snapshot.clone(),
+        at: base.at.into(),
+    }
+}
+
+fn damage_view(object: &str, damage: &Damage) -> DamageView {
+    DamageView {
+        object: object.to_owned(),
+        kind: damage_kind_text(damage.kind).to_owned(),
+        detail: damage.detail.clone(),
+        found: rfc3339(damage.found_ms),
+        blocks: damage.blocks,
+        snapshots: damage.snapshots.iter().cloned().collect(),
+        head: damage.head,
+        ranges: damage.ranges.clone(),
+    }
+}
+
+/// The name of a kind of damage, for users.
+pub(crate) fn damage_kind_text(kind: DamageKind) -> &'static str {
+    match kind {
+        DamageKind::Blocks => "blocks",
+        DamageKind::PackIndex => "pack index",
+        DamageKind::Image => "image",
+        DamageKind::Oplog => "oplog",
+        DamageKind::RestoreVerification => "proof",
+        DamageKind::Source => "source",
+    }
+}
+
+/// The summary of integrity in the status of a replica set.
+pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -> IntegrityStatus {
+    let Some(known) = state.integrity_of(set) else {
+        return IntegrityStatus::default();
+    };
+    let ended = |wanted: &dyn Fn(&state::Check) -> bool| {
+        let all = known.checks.values().filter(|check| wanted(check));
+        all.filter_map(|check| check.standing.ended_ms).max()
+    };
+    let last_sound = ended(&|check: &state::Check| {
+        // These two read other things than what is stored, or not all of it.
+        let is_verification = matches!(
+            check.kind,
+            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. }
+        );
+        check.standing.state == state::CheckState::Finished
+            && check.standing.faults == 0
+            && check.snapshot.is_none()
+            && !is_verification
+    });
+    let last_verification = ended(&|check: &state::Check| {
+        check
+            .standing
+            .verification
+            .as_ref()
+            .is_some_and(|verification| verification.agree)
+    });
+    let snapshots: std::collections::BTreeSet<_> = known
+        .damage
+        .values()
+        .flat_map(|damage| damage.snapshots.iter().cloned())
+        .collect();
+    let compared = scrub::last_comparison(known).and_then(|comparison| comparison.complete_ms);
+    let age = |at_ms: i64| u64::try_from((now_ms - at_ms) / 1000).unwrap_or(0);
+    IntegrityStatus {
+        last_sound_check: last_sound.map(rfc3339),
+        last_verification: last_verification.map(rfc3339),
+        last_verification_age_seconds: last_verification.map(age),
+        compared_since: compared.map(rfc3339),
+        compared_age_seconds: compared.map(age),
+        damaged_objects: known.damage.len() as u64,
+        damaged_snapshots: snapshots.into_iter().collect(),
+    }
+}

@@ -1,0 +1,171 @@
+//! The cluster, as users see and change it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use headwater_actors::leader::Leadership;
+use headwater_actors::node::failure_detector::Peers;
+use headwater_actors::node::membership::Member;
+use headwater_actors::tree::Place;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_cluster::codec::Version;
+use headwater_cluster::{Command, Level, NodeId, levels};
+use headwater_model::DeploymentName;
+use headwater_protocol::actors::NodeActors;
+use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
+use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+
+use crate::router::Router;
+use crate::router::SHORT;
+
+/// The nodes of the cluster, and their actors.
+pub struct Cluster {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) member: Arc<Member>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) tree: Arc<Place>,
+}
+
+impl Cluster {
+    /// The nodes, as this one sees them.
+    pub fn cluster(&self) -> ClusterView {
+        let state = self.ctx.control.state();
+        let (voters, leader) = (self.ctx.control.voters(), self.ctx.control.leader());
+        let (looks, programs, said) = (
+            self.peers.health(),
+            self.peers.programs(),
+            self.peers.sightings().programs(),
+        );
+        let nodes = state.nodes.iter().map(|(id, known)| {
+            let sight = looks.get(id).copied().unwrap_or_default();
+            NodeView {
+                id: id.0,
+                address: known.address.clone(),
+                answers: !sight.is_lost(self.ctx.tuning.node_timeouts),
+                silent_ms: sight.silent_ms,
+                voter: voters.contains(id),
+                leader: leader == Some(*id),
+                draining: known.draining,
+                version: programs
+                    .get(id)
+                    .or(said.get(id))
+                    .map(|program| program.version.to_string()),
+                leaving: sight.leaving,
+                replica_sets: state
+                    .replica_sets
+                    .iter()
+                    .filter(|(_, set)| set.node == *id)
+                    .map(|(set, _)| set.clone())
+                    .collect(),
+            }
+        });
+        // A node whose folder and program were restored from an earlier day answers pings, but does not follow the control state.
+        let is_left_behind = programs.values().any(|program| program.level < state.level);
+        let is_under_way = state.level < Level::OWN || is_left_behind;
+        ClusterView {
+            cluster: state.cluster.clone(),
+            node: self.ctx.node.0,
+            leader: leader.map(|id| id.0),
+            nodes: nodes.collect(),
+            level: state.level.0,
+            upgrade: is_under_way.then(|| UpgradeView {
+                version: Level::OWN.first_release().unwrap_or(Version::OWN).to_string(),
+                waits_for: levels::behind(&state, &programs, Level::OWN)
+                    .into_iter()
+                    .map(|id| id.0)
+                    .collect(),
+            }),
+        }
+    }
+
+    /// Whether this node can serve requests. The control state of a node without a cluster may be long out of date.
+    pub fn ready(&self) -> Result<(), Refusal> {
+        let control = &self.ctx.control;
+        let message = match (self.member.is_registered(), control.leader()) {
+            _ if self.member.is_removed() => "this node was removed from its cluster".to_owned(),
+            (true, _) => return Ok(()),
+            (false, Some(_)) => {
+                "this node is not part of its cluster yet; ask another node, or try again in a moment".to_owned()
+            }
+            // A node that was removed while it did not run cannot know that, because the others no longer answer it.
+            (false, None) if control.state().nodes.len() > 1 => {
+                let no_leader = headwater_cluster::ControlError::NoLeader;
+                format!("{no_leader}. If this node was removed, it joins again with an empty folder")
+            }
+            (false, None) => headwater_cluster::ControlError::NoLeader.to_string(),
+        };
+        Err(Refusal::new(RefusalKind::Unavailable, message))
+    }
+
+    /// Fails if this process is stuck, so that it should be started again.
+    pub fn live(&self) -> Result<(), Refusal> {
+        let live = self.tree.check_live();
+        live.map_err(|why| Refusal::new(RefusalKind::Unavailable, format!("{why}; restart this daemon")))
+    }
+
+    /// Lets [`Cluster::live`] depend on the caller's thread, until the result is dropped.
+    pub fn watch_this_thread(&self) -> impl Sized + use<> {
+        self.tree.watch_this_thread(&self.ctx)
+    }
+
+    /// The actors of every node.
+    pub async fn actors(&self, only: Option<DeploymentName>) -> Result<Vec<NodeActors>, Refusal> {
+        only.iter().try_for_each(|name| self.ctx.known(name))?;
+        let state = self.ctx.control.state();
+        let asked = state.nodes.keys().map(async |id| {
+            let answer = self
+                .router
+                .call_node(*id, PeerRequest::Actors(only.clone()), SHORT)
+                .await;
+            let error = answer.as_ref().err().map(|refusal| match refusal.kind {
+                RefusalKind::Invalid => "it runs an earlier release".to_owned(),
+                _ => refusal.message.clone(),
+            });
+            NodeActors {
+                node: id.0,
+                actors: answer.unwrap_or_default(),
+                error,
+            }
+        });
+        Ok(join_all(asked).await)
+    }
+
+    /// Starts or ends draining a node: its replica sets move away, and it gets no new ones.
+    pub async fn drain(&self, node: u64, draining: bool) -> Result<ClusterView, Refusal> {
+        let command = Command::SetDraining {
+            node: NodeId(node),
+            draining,
+        };
+        submit(&self.ctx.control, command).await?;
+        Ok(self.cluster())
+    }
+
+    /// Removes a node from the cluster permanently. If it still answers and owns replica sets, it must be drained
+    /// first; otherwise their backups would pause without need.
+    pub async fn remove_node(&self, node: u64) -> Result<ClusterView, Refusal> {
+        let view = self.cluster();
+        let known = view.nodes.iter().find(|known| known.id == node);
+        // After an interrupted attempt, the control state has forgotten the node, but it may still have its vote.
+        if known.is_none() && !self.ctx.control.members().contains_key(&NodeId(node)) {
+            return Err(not_found("node", node));
+        }
+        if let Some(known) = known.filter(|known| known.answers && !known.replica_sets.is_empty()) {
+            let message = format!(
+                "node {node} answers and owns {} replica sets: drain it first, with `headwater cluster drain {node}`",
+                known.replica_sets.len()
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let Accepted {} = self
+            .router
+            .call_leader_with_retry(PeerRequest::Expel(NodeId(node)), Duration::from_secs(20))
+            .await?;
+        Ok(self.cluster())
+    }
+}

@@ -1,0 +1,154 @@
+//! Holds, as users place, list and release them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::replica_set::catch_up::Patience;
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, Hold, HoldCause, State};
+use headwater_model::{DeploymentName, Ts};
+use headwater_protocol::admin::{At, Position};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};
+use headwater_restore::naming::Pattern;
+
+use crate::present::Presence;
+use crate::snapshots::Snapshots;
+use crate::status::StatusViews;
+
+/// Places and releases holds.
+pub struct Holds {
+    pub(crate) ctx: NodeContext,
+    pub(crate) present: Arc<Presence>,
+    pub(crate) status: Arc<StatusViews>,
+    pub(crate) snapshots: Arc<Snapshots>,
+}
+
+impl Holds {
+    /// The active holds of a deployment, and the collections that users empty on purpose.
+    pub async fn holds(&self, name: &DeploymentName) -> Result<HoldsView, Refusal> {
+        self.ctx.known(name)?;
+        let state = self.ctx.control.state();
+        Ok(HoldsView {
+            deployment: name.clone(),
+            holds: headwater_cluster::holds::active(&state, name)
+                .map(|(number, hold)| view(&state, name, number, hold))
+                .collect(),
+            expected_purges: state
+                .holds
+                .get(name)
+                .map_or_else(Vec::new, |holds| holds.purges.iter().cloned().collect()),
+            behind: None,
+        })
+    }
+
+    /// Places a hold: everything up to an instant can be restored until the hold is released.
+    pub async fn place_hold(&self, name: &DeploymentName, request: HoldRequest) -> Result<HoldsView, Refusal> {
+        let (mut at, is_present) = self.held_instant(name, &request.at).await?;
+        let mut behind = None;
+        if is_present {
+            let present = self.present.present(name, None, Patience::Brief).await;
+            let (reached, is_present) = self.held_instant(name, &request.at).await?;
+            (at, behind) = (reached, present.behind(reached).filter(|_| is_present));
+        }
+        let reason = request.reason.filter(|reason| !reason.trim().is_empty());
+        let hold = Hold {
+            at,
+            window_hours: 0,
+            cause: HoldCause::User,
+            reason: reason.unwrap_or_else(|| "a user asked for it".to_owned()),
+            placed_ms: self.ctx.now_ms(),
+            released_ms: None,
+        };
+        let command = Command::PlaceHold {
+            name: name.clone(),
+            hold,
+        };
+        submit(&self.ctx.control, command).await?;
+        Ok(HoldsView {
+            behind,
+            ..self.holds(name).await?
+        })
+    }
+
+    /// Releases a hold, so that retention may remove what it kept.
+    pub async fn release_hold(&self, name: &DeploymentName, number: u64) -> Result<HoldsView, Refusal> {
+        let command = Command::ReleaseHold {
+            name: name.clone(),
+            number,
+            released_ms: self.ctx.now_ms(),
+        };
+        submit(&self.ctx.control, command).await?;
+        self.holds(name).await
+    }
+
+    /// Sets which collections are emptied on purpose, so that this is not reported as a loss.
+    pub async fn expect_purges(&self, name: &DeploymentName, patterns: Vec<String>) -> Result<HoldsView, Refusal> {
+        for pattern in &patterns {
+            Pattern::new(pattern).map_err(Refusal::invalid)?;
+        }
+        let command = Command::ExpectPurges {
+            name: name.clone(),
+            patterns: patterns.into_iter().collect(),
+        };
+        submit(&self.ctx.control, command).await?;
+        self.holds(name).await
+    }
+
+    /// The position of an instant that can be restored, and whether it only stands for the present or a later instant.
+    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), Refusal> {
+        let timeline = self.status.timeline(name).await?;
+        let latest = timeline
+            .ranges
+            .iter()
+            .map(|range| range.range.to)
+            .max_by_key(|at| (at.t, at.i));
+        let latest = latest.ok_or_else(|| {
+            let message = format!("nothing of {name} can be restored yet, so there is nothing to hold");
+            Refusal::new(RefusalKind::NotRestorable, message)
+        })?;
+        let wanted = match at {
+            At::Latest => latest,
+            At::Position(position) => *position,
+            At::WallClock(ms) => Position {
+                t: u32::try_from(ms.div_euclid(1000)).unwrap_or(0),
+                i: u32::MAX,
+            },
+            At::Snapshot(id) => {
+                let snapshot = self.snapshots.snapshot(name, id).await?;
+                snapshot.at.ok_or_else(|| not_found("complete snapshot", id))?
+            }
+        };
+        let key = |at: Position| (at.t, at.i);
+        let is_after_begin = timeline.ranges.iter().any(|range| key(range.range.from) <= key(wanted));
+        // An instant after the newest entry means that entry, since the source may write nothing more.
+        match is_after_begin {
+            true if key(wanted) > key(latest) || *at == At::Latest => Ok((latest.into(), true)),
+            true => Ok((wanted.into(), false)),
+            false => {
+                let message =
+                    format!("nothing of {name} can be restored up to that instant: see `headwater timeline {name}`");
+                Err(Refusal::new(RefusalKind::NotRestorable, message))
+            }
+        }
+    }
+}
+
+fn view(state: &State, name: &DeploymentName, number: u64, hold: &Hold) -> HoldView {
+    let snapshots = state.snapshots_of_deployment(name);
+    let kept = snapshots.filter(|(_, snapshot)| snapshot.image.as_ref().is_some_and(|image| image.at.ts <= hold.at));
+    let ids: BTreeSet<_> = kept.map(|((_, id), _)| id).collect();
+    HoldView {
+        number,
+        at: hold.at.into(),
+        time: rfc3339(i64::from(hold.at.seconds()) * 1000),
+        cause: hold.cause.name().to_owned(),
+        reason: hold.reason.clone(),
+        placed: rfc3339(hold.placed_ms),
+        window_hours: hold.window_hours,
+        snapshots: ids.len() as u64,
+    }
+}

@@ -1,0 +1,222 @@
+//! Starts a daemon ([`start()`]), and answers the requests of users, agents and other daemons.
+//!
+//! Each subject has a service: a struct with plain async functions, usable from any thread, that holds only the handles that
+//! it needs. [`Api`] is the list of them.
+
+pub mod access;
+mod agents;
+mod alerts;
+pub mod audit;
+mod checkpoints;
+mod checks;
+mod cluster;
+mod deployments;
+mod diagnosis;
+mod holds;
+mod keys;
+mod membership;
+mod metrics;
+mod namespaces;
+mod overview;
+mod past;
+mod present;
+mod reading;
+mod restores;
+mod rewind;
+mod router;
+mod schedule;
+mod server;
+mod snapshots;
+mod source;
+mod start;
+mod status;
+mod survey;
+
+use std::sync::{Arc, Weak};
+
+use headwater_actors::node::Node;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::restores::past::answer::PastReads;
+use headwater_host::Serve;
+
+pub use access::Access;
+pub use agents::Ingest;
+pub use alerts::Alerts;
+pub use checks::Verification;
+pub use cluster::Cluster;
+pub use deployments::Deployments;
+pub use diagnosis::Doctor;
+pub use holds::Holds;
+pub use metrics::MetricsPage;
+pub use past::Past;
+pub use present::Presence;
+pub use restores::Restores;
+use router::Router;
+pub use schedule::Schedules;
+use server::Server;
+pub use snapshots::Snapshots;
+pub use start::{Daemon, Environment, StartError, StartOptions, start};
+pub use status::StatusViews;
+
+/// The services of a node.
+pub struct Api {
+    /// API keys, and the audit log.
+    pub access: Arc<Access>,
+    /// Finds out what the present of a deployment is.
+    pub present: Arc<Presence>,
+    /// The state of the backups, and what can be restored.
+    pub status: Arc<StatusViews>,
+    /// Lists and acknowledges alerts.
+    pub alerts: Arc<Alerts>,
+    /// Renders the metrics of this node.
+    pub metrics: Arc<MetricsPage>,
+    /// Takes, lists and deletes snapshots.
+    pub snapshots: Arc<Snapshots>,
+    /// Schedules, retention and grooms.
+    pub schedules: Arc<Schedules>,
+    /// Places and releases holds.
+    pub holds: Arc<Holds>,
+    /// Adds, changes and removes deployments.
+    pub deployments: Arc<Deployments>,
+    /// Plans, starts and shows restores.
+    pub restores: Arc<Restores>,
+    /// Reads the past, and rewinds to it.
+    pub past: Arc<Past>,
+    /// Starts and shows checks of the stored data.
+    pub verification: Arc<Verification>,
+    /// The nodes of the cluster, and their actors.
+    pub cluster: Arc<Cluster>,
+    /// Tests the installation.
+    pub diagnosis: Arc<Doctor>,
+    /// Gives agents their orders, and takes their data.
+    pub ingest: Arc<Ingest>,
+}
+
+impl Api {
+    /// The services of a node that owns nothing and has no actors, over the control state of
+    /// [`headwater_backup::recovery::control_to_read`]; and their server, without which they do not answer.
+    pub fn reading(ctx: NodeContext) -> (Arc<Api>, Arc<dyn Serve>) {
+        let node = Node::new(ctx);
+        node.member.only_read();
+        let server = Server::of(node);
+        (server.api.clone(), server)
+    }
+
+    fn new(node: Node, own: Weak<Server>) -> Api {
+        let Node {
+            ctx,
+            member,
+            peers,
+            agents,
+            store,
+            leadership,
+            ownership,
+            tree,
+        } = node;
+        let router = Arc::new(Router { ctx: ctx.clone(), own });
+        let access = Arc::new(Access { ctx: ctx.clone() });
+        let present = Arc::new(Presence {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            ownership: ownership.clone(),
+            member: member.clone(),
+        });
+        let status = Arc::new(StatusViews {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            ownership: ownership.clone(),
+            peers: peers.clone(),
+            agents: agents.clone(),
+            store: store.clone(),
+        });
+        let alerts = Arc::new(Alerts {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            status: status.clone(),
+        });
+        let metrics = Arc::new(MetricsPage {
+            ctx: ctx.clone(),
+            ownership: ownership.clone(),
+            peers: peers.clone(),
+            status: status.clone(),
+        });
+        let snapshots = Arc::new(Snapshots {
+            ctx: ctx.clone(),
+            present: present.clone(),
+            status: status.clone(),
+        });
+        let schedules = Arc::new(Schedules {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            ownership: ownership.clone(),
+            status: status.clone(),
+            snapshots: snapshots.clone(),
+        });
+        let holds = Arc::new(Holds {
+            ctx: ctx.clone(),
+            present: present.clone(),
+            status: status.clone(),
+            snapshots: snapshots.clone(),
+        });
+        let deployments = Arc::new(Deployments {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            status: status.clone(),
+        });
+        let restores = Arc::new(Restores {
+            ctx: ctx.clone(),
+            ownership: ownership.clone(),
+            present: present.clone(),
+        });
+        let past = Arc::new(Past {
+            ctx: ctx.clone(),
+            past_reads: PastReads::default(),
+            present: present.clone(),
+            snapshots: snapshots.clone(),
+            restores: restores.clone(),
+        });
+        let verification = Arc::new(Verification {
+            ctx: ctx.clone(),
+            ownership: ownership.clone(),
+        });
+        let cluster = Arc::new(Cluster {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            member: member.clone(),
+            peers: peers.clone(),
+            leadership: leadership.clone(),
+            tree: tree.clone(),
+        });
+        let diagnosis = Arc::new(Doctor {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            metrics: metrics.clone(),
+            deployments: deployments.clone(),
+            cluster: cluster.clone(),
+        });
+        let ingest = Arc::new(Ingest {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            peers: peers.clone(),
+            agents: agents.clone(),
+            leadership: leadership.clone(),
+        });
+        Api {
+            access,
+            present,
+            status,
+            alerts,
+            metrics,
+            snapshots,
+            schedules,
+            holds,
+            deployments,
+            restores,
+            past,
+            verification,
+            cluster,
+            diagnosis,
+            ingest,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! How nodes join and leave the cluster, as far as other nodes take part.
+
+use std::time::Duration;
+
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::node::rpc::{self, JoinReply, PeerRequest};
+use headwater_cluster::codec::Version;
+use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
+use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+
+use crate::cluster::Cluster;
+use crate::router::COURTESY;
+
+/// How long to wait for another node to take over a replica set before this process ends.
+const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+
+impl Cluster {
+    pub(crate) async fn admit_node(&self, token: u64, address: String, program: &[u8]) -> Result<JoinReply, Refusal> {
+        if let Some(reason) = &self.ctx.tuning.unshareable {
+            return Err(Refusal::new(RefusalKind::Conflict, reason.clone()));
+        }
+        let control = &self.ctx.control;
+        let program: Program = serde_json::from_slice(program).unwrap_or(Program::FIRST);
+        let fits = || match control.state().level {
+            level if level > program.level => {
+                let message = format!(
+                    "the node at {address} runs Headwater {}, and this cluster needs {} or newer: upgrade it",
+                    program.version,
+                    level.first_release().unwrap_or(Version::OWN)
+                );
+                Err(Refusal::new(RefusalKind::Conflict, message))
+            }
+            _ => Ok(()),
+        };
+        fits()?;
+        let add = Command::AddNode {
+            token,
+            address: address.clone(),
+        };
+        let Response::NodeAdded { id } = submit(control, add).await? else {
+            return Err(Refusal::new(RefusalKind::Internal, "the node was not given a number"));
+        };
+        if let Err(refusal) = fits() {
+            // The level was raised before the node was in the control state.
+            submit(control, Command::RemoveNode { node: id }).await?;
+            return Err(refusal);
+        }
+        let state = control.state();
+        Ok(JoinReply {
+            cluster: state.cluster.clone(),
+            node: id,
+            nodes: state
+                .nodes
+                .iter()
+                .map(|(id, node)| (*id, node.address.clone()))
+                .collect(),
+        })
+    }
+
+    /// Gives a node its vote. If another node had the same address before, that one has lost its disk, and is removed.
+    pub(crate) async fn grant_vote(&self, id: NodeId) -> Result<Accepted, Refusal> {
+        let control = &self.ctx.control;
+        if !control.is_leader() {
+            return self
+                .router
+                .call_remote_leader(PeerRequest::Enter(id), Duration::from_secs(20))
+                .await;
+        }
+        let _one_at_a_time = self.leadership.voters.lock().await;
+        let state = control.state();
+        let known = state.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
+        // A node whose removal was interrupted is still a member of the Raft group, and no status shows its vote.
+        let mut addresses = control.members();
+        addresses.extend(state.nodes.iter().map(|(other, node)| (*other, node.address.clone())));
+        addresses.retain(|other, address| *other != id && *address == known.address);
+        let former = addresses.into_keys().collect();
+        let voters = control
+            .add_voter(id, &known.address, &former)
+            .await
+            .map_err(unavailable)?;
+        tracing::info!(node = %id, ?voters, "a node votes from now on");
+        for node in former {
+            forget(control, node).await?;
+        }
+        Ok(Accepted {})
+    }
+
+    /// Removes a node. Succeeds if it is removed already.
+    ///
+    /// Order: removed from the control state, then without a vote, then notified. A node that is not in the control
+    /// state gets no vote again, and the next leader takes its vote away if this one crashes (the scheduler).
+    /// In the other order, a node could be notified and still come back, after its user has deleted its disk.
+    pub(crate) async fn remove_member(&self, id: NodeId) -> Result<Accepted, Refusal> {
+        let control = &self.ctx.control;
+        if !control.state().nodes.contains_key(&id) && !control.members().contains_key(&id) {
+            return Ok(Accepted {});
+        }
+        if id == self.ctx.node {
+            // A leader without a vote would get no more log entries.
+            control.step_down().await;
+        }
+        if id == self.ctx.node || !control.is_leader() {
+            let message = "this node is not the leader; try again";
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        let _one_at_a_time = self.leadership.voters.lock().await;
+        forget(control, id).await?;
+        control.remove_voter(id).await.map_err(unavailable)?;
+        // A node that this does not reach learns it at its next start.
+        let notified: Result<Accepted, Refusal> =
+            rpc::ask(control.transport().as_ref(), id, &PeerRequest::Removed, &[], COURTESY).await;
+        if let Err(refusal) = notified {
+            tracing::info!(node = %id, "the removed node could not be notified: {}", refusal.message);
+        }
+        Ok(Accepted {})
+    }
+
+    /// Hands over the replica sets of this node, and then the leadership, to nodes that answer. Called before the
+    /// process ends. If it takes too long it returns all the same, and the others take over within seconds.
+    pub async fn leave(&self) {
+        self.member.leave();
+        let state = self.ctx.control.state();
+        if state.nodes.len() < 2 {
+            return;
+        }
+        let mut sights = self.peers.health();
+        sights.remove(&self.ctx.node);
+        for command in placement::plan(&state, &sights, self.ctx.tuning.node_timeouts) {
+            if let Command::Assign { set, .. } = &command
+                && state
+                    .replica_sets
+                    .get(set)
+                    .is_some_and(|record| record.node == self.ctx.node)
+            {
+                let handed = tokio::time::timeout(LEAVE_PATIENCE, submit(&self.ctx.control, command)).await;
+                if !matches!(handed, Ok(Ok(_))) {
+                    tracing::warn!("a replica set could not be handed over; it will be taken over");
+                }
+            }
+        }
+        self.ctx.control.disable_elections().await;
+    }
+}
+
+/// Removes a node from the control state; succeeds if that is done already.
+async fn forget(control: &Control, node: NodeId) -> Result<(), Refusal> {
+    match submit(control, Command::RemoveNode { node }).await {
+        Err(refusal) if refusal.kind == RefusalKind::NotFound => Ok(()),
+        answer => answer.map(drop),
+    }
+}
+
+fn unavailable(error: headwater_cluster::ControlError) -> Refusal {
+    Refusal::new(RefusalKind::Unavailable, error.to_string())
+}

@@ -1,0 +1,399 @@
+//! Metrics in Prometheus' text format, version 0.0.4; `docs/METRICS.md` is the table of them.
+//!
+//! Only the owner of a replica set reports its metrics, so nothing is counted twice in a cluster. Metrics contain no
+//! names of namespaces, no addresses, and no data.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_actors::deployment::ownership::Ownership;
+use headwater_actors::node::failure_detector::Peers;
+use headwater_backup::base::context::NodeContext;
+use headwater_cluster::RestoreState;
+use headwater_cluster::integrity::{Check, CheckState};
+use headwater_cluster::scrub;
+use headwater_model::{BackupState, ReplicaSetId};
+use prometheus::core::{MetricVec, MetricVecBuilder};
+use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
+
+use crate::status::StatusViews;
+
+/// The metrics that are computed for one scrape, by name.
+#[derive(Default)]
+struct Page {
+    registry: Registry,
+    gauges: BTreeMap<&'static str, GaugeVec>,
+    counters: BTreeMap<&'static str, CounterVec>,
+}
+
+/// The metric with these labels, of a family that is registered at its first use.
+fn metric<B: MetricVecBuilder + 'static>(
+    registry: &Registry,
+    families: &mut BTreeMap<&'static str, MetricVec<B>>,
+    (name, help, labels): (&'static str, &'static str, &[(&str, &str)]),
+    new: fn(Opts, &[&str]) -> prometheus::Result<MetricVec<B>>,
+) -> Option<B::M> {
+    let (names, values): (Vec<&str>, Vec<&str>) = labels.iter().copied().unzip();
+    if !families.contains_key(name) {
+        let family = new(Opts::new(name, help), &names).ok()?;
+        registry.register(Box::new(family.clone())).ok()?;
+        families.insert(name, family);
+    }
+    families.get(name)?.get_metric_with_label_values(&values).ok()
+}
+
+impl Page {
+    fn gauge(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
+        if let Some(gauge) = metric(&self.registry, &mut self.gauges, (name, help, labels), GaugeVec::new) {
+            gauge.set(value);
+        }
+    }
+
+    fn counter(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
+        if let Some(counter) = metric(
+            &self.registry,
+            &mut self.counters,
+            (name, help, labels),
+            CounterVec::new,
+        ) {
+            counter.inc_by(value);
+        }
+    }
+
+    /// These metrics, and those that the node accumulates.
+    fn text(self, accumulated: &Registry) -> String {
+        let families = [self.registry.gather(), accumulated.gather()].concat();
+        // This fails only for a family without a name or without samples, which `gather` never gives.
+        TextEncoder::new().encode_to_string(&families).unwrap_or_default()
+    }
+}
+
+/// Renders the metrics of this node.
+pub struct MetricsPage {
+    pub(crate) ctx: NodeContext,
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) status: Arc<StatusViews>,
+}
+
+impl MetricsPage {
+    /// Metrics in Prometheus' text format.
+    pub async fn metrics(&self) -> String {
+        let mut page = Page::default();
+        let version = [("version", env!("CARGO_PKG_VERSION"))];
+        page.gauge(
+            "headwater_build_info",
+            "Always 1; the version is in the label.",
+            &version,
+            1.0,
+        );
+        self.of_cluster(&mut page);
+        let state = self.ctx.control.state();
+        if self.ctx.control.is_leader() {
+            let survey = self.status.survey(&state, None).await;
+            for name in state.deployments.keys() {
+                let shown = survey.health(&state, name, self.ctx.now_ms()).state;
+                for known in BackupState::ALL {
+                    page.gauge(
+                        "headwater_deployment_state",
+                        "1 for the state that a deployment is in, 0 for the others; reported by the leader.",
+                        &[("deployment", name.as_str()), ("state", known.name())],
+                        f64::from(u8::from(known == shown)),
+                    );
+                }
+            }
+        }
+        for (set, record) in &state.replica_sets {
+            if self.ownership.owns(record) {
+                self.of_set(&mut page, set).await;
+            }
+        }
+        page.text(&self.ctx.tuning.metrics.registry)
+    }
+
+    fn of_cluster(&self, page: &mut Page) {
+        let control = &self.ctx.control;
+        let state = control.state();
+        let snapshots = state.snapshots.values().filter(|s| s.image.is_some()).count();
+        let count = |n: usize| n as f64;
+        page.gauge(
+            "headwater_deployments",
+            "Protected deployments.",
+            &[],
+            count(state.deployments.len()),
+        );
+        page.gauge(
+            "headwater_replica_sets",
+            "Protected replica sets.",
+            &[],
+            count(state.replica_sets.len()),
+        );
+        page.gauge("headwater_snapshots", "Complete snapshots.", &[], count(snapshots));
+        page.gauge(
+            "headwater_nodes",
+            "Nodes of the cluster.",
+            &[],
+            count(state.nodes.len()),
+        );
+        let help = "Recorded restores, by state.";
+        for (name, wanted) in [
+            ("running", RestoreState::Running),
+            ("finished", RestoreState::Finished),
+            ("failed", RestoreState::Failed),
+            ("cancelled", RestoreState::Cancelled),
+        ] {
+            let found = state
+                .restores
+                .values()
+                .filter(|restore| restore.state == wanted)
+                .count();
+            page.gauge("headwater_restores", help, &[("state", name)], count(found));
+        }
+        let help = "Open alerts, by kind.";
+        for (kind, _) in headwater_cluster::alerts::KINDS {
+            let open = state
+                .alerts
+                .values()
+                .filter(|alert| alert.kind == kind && alert.ended_ms.is_none());
+            page.gauge("headwater_alerts", help, &[("kind", kind)], count(open.count()));
+        }
+        for directory in self.peers.directories().remove(&self.ctx.node).unwrap_or_default() {
+            let of = [("directory", directory.path.as_str())];
+            page.gauge(
+                "headwater_directory_free_bytes",
+                "Bytes that may still be written to the file system of a directory of this node.",
+                &of,
+                directory.free_bytes as f64,
+            );
+            page.gauge(
+                "headwater_directory_bytes",
+                "All bytes of that file system.",
+                &of,
+                directory.total_bytes as f64,
+            );
+        }
+        let raft = control.figures();
+        page.gauge(
+            "headwater_raft_is_leader",
+            "1 on the node that leads.",
+            &[],
+            f64::from(u8::from(control.is_leader())),
+        );
+        page.gauge(
+            "headwater_raft_has_leader",
+            "1 where a leader is known.",
+            &[],
+            f64::from(u8::from(control.leader().is_some())),
+        );
+        page.gauge("headwater_raft_term", "Raft's term here.", &[], raft.term as f64);
+        page.counter(
+            "headwater_raft_applied_entries_total",
+            "Log entries applied here, by index.",
+            &[],
+            raft.applied as f64,
+        );
+        page.gauge(
+            "headwater_raft_waiting_commands",
+            "Commands waiting to be submitted.",
+            &[],
+            raft.waiting as f64,
+        );
+    }
+
+    async fn of_set(&self, page: &mut Page, set: &ReplicaSetId) {
+        let (Ok(status), Ok(open)) = (self.status.local_status(set).await, self.ownership.set(set).await) else {
+            return;
+        };
+        let deployment = set.deployment().to_string();
+        let of = [("deployment", deployment.as_str()), ("replica_set", set.set())];
+        let mut gauge = |name, help, value: f64| page.gauge(name, help, &of, value);
+        let last = |status: Option<headwater_protocol::admin::Position>| status.map(|at| f64::from(at.t));
+        gauge(
+            "headwater_incarnation",
+            "Number of the current incarnation.",
+            status.incarnation.0 as f64,
+        );
+        for name in ["headwater_initial_sync_complete", "headwater_routine"] {
+            gauge(
+                name,
+                "1 if the initial sync is complete, 0 while it runs.",
+                f64::from(u8::from(status.phase == headwater_model::Phase::Complete)),
+            );
+        }
+        gauge(
+            "headwater_problem",
+            "1 while something keeps the backup from going on.",
+            f64::from(u8::from(status.problem.is_some())),
+        );
+        let seconds = [
+            (
+                "headwater_lag_seconds",
+                "How much older the last stored entry is than the newest at the source.",
+                status.lag_seconds.map(|s| s as f64),
+            ),
+            (
+                "headwater_oplog_received_timestamp_seconds",
+                "Time of the last oplog entry stored.",
+                last(status.tip),
+            ),
+            (
+                "headwater_tip_timestamp_seconds",
+                "Former name of headwater_oplog_received_timestamp_seconds.",
+                last(status.tip),
+            ),
+            (
+                "headwater_applied_timestamp_seconds",
+                "Time of the last oplog entry in the head.",
+                last(status.applied),
+            ),
+            (
+                "headwater_restorable_from_timestamp_seconds",
+                "First instant that can be restored.",
+                last(status.restorable.map(|r| r.from)),
+            ),
+            (
+                "headwater_restorable_to_timestamp_seconds",
+                "Last instant that can be restored.",
+                last(status.restorable.map(|r| r.to)),
+            ),
+        ];
+        for (name, help, value) in seconds {
+            if let Some(value) = value {
+                gauge(name, help, value);
+            }
+        }
+        let state = self.ctx.control.state();
+        let of_set = || state.snapshots_of(set).filter(|(_, snapshot)| snapshot.image.is_some());
+        gauge(
+            "headwater_set_snapshots",
+            "Complete snapshots of the replica set.",
+            of_set().count() as f64,
+        );
+        let shown = of_set().filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        if let Some(at) = shown.map(|image| image.at.ts.seconds()).max() {
+            gauge(
+                "headwater_last_snapshot_instant_timestamp_seconds",
+                "The instant that the newest snapshot shows.",
+                f64::from(at),
+            );
+        }
+        if let Some(ms) = of_set().filter_map(|(_, snapshot)| snapshot.completed_ms).max() {
+            gauge(
+                "headwater_last_snapshot_timestamp_seconds",
+                "When the last snapshot was completed.",
+                ms as f64 / 1000.0,
+            );
+        }
+        if let Some(storage) = &status.storage {
+            gauge(
+                "headwater_oplog_bytes",
+                "Bytes of stored oplog.",
+                storage.oplog_bytes as f64,
+            );
+        }
+        let blocks = open.repository.blocks().stats();
+        gauge(
+            "headwater_stored_bytes",
+            "Bytes of stored blocks.",
+            blocks.stored_bytes as f64,
+        );
+        gauge(
+            "headwater_raw_bytes",
+            "The same before compression.",
+            blocks.raw_bytes as f64,
+        );
+        gauge("headwater_blocks", "Stored blocks.", blocks.blocks as f64);
+        gauge("headwater_packs", "Stored packs.", blocks.packs as f64);
+        gauge(
+            "headwater_pending_blocks",
+            "Blocks put and not durable yet.",
+            blocks.pending_blocks as f64,
+        );
+        gauge(
+            "headwater_index_bytes",
+            "Memory of the index of blocks.",
+            blocks.index_memory as f64,
+        );
+        gauge(
+            "headwater_memtable_bytes",
+            "Changes that the head holds in memory, in bytes.",
+            open.live_status.memtable_bytes() as f64,
+        );
+        let glance = &status.integrity;
+        gauge(
+            "headwater_damaged_objects",
+            "Stored objects known to be damaged.",
+            glance.damaged_objects as f64,
+        );
+        gauge(
+            "headwater_damaged_snapshots",
+            "Snapshots that cannot be restored completely.",
+            glance.damaged_snapshots.len() as f64,
+        );
+        let known = state.integrity_of(set);
+        let newest = |wanted: &dyn Fn(&Check) -> bool| {
+            let all = known
+                .into_iter()
+                .flat_map(|known| known.checks.values())
+                .filter(|check| wanted(check));
+            all.filter_map(|check| check.standing.ended_ms).max()
+        };
+        let sound = newest(&|c: &Check| {
+            c.standing.state == CheckState::Finished
+                && c.standing.faults == 0
+                && c.standing.verification.is_none()
+                && c.standing.comparison.is_none()
+        });
+        if let Some(ms) = sound {
+            for name in [
+                "headwater_last_successful_check_timestamp_seconds",
+                "headwater_last_sound_check_timestamp_seconds",
+            ] {
+                gauge(name, "When the last check without a fault ended.", ms as f64 / 1000.0);
+            }
+        }
+        let verification = newest(&|c: &Check| {
+            c.standing
+                .verification
+                .as_ref()
+                .is_some_and(|verification| verification.agree)
+        });
+        if let Some(ms) = verification {
+            gauge(
+                "headwater_last_proof_timestamp_seconds",
+                "When the last successful restore verification ended.",
+                ms as f64 / 1000.0,
+            );
+        }
+        let compared = known.and_then(scrub::last_comparison).and_then(|last| last.complete_ms);
+        if let Some(ms) = compared {
+            gauge(
+                "headwater_compared_since_timestamp_seconds",
+                "Every document was compared with the source after this instant.",
+                ms as f64 / 1000.0,
+            );
+        }
+        let written = blocks.stored_bytes_written as f64;
+        page.counter(
+            "headwater_written_bytes_total",
+            "Bytes of blocks made durable since this node owns the replica set.",
+            &of,
+            written,
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_labels_are_escaped_and_a_family_is_described_once() {
+        let mut page = Page::default();
+        page.gauge("headwater_x", "Help.", &[("a", "say \"no\"\n\\")], 1.5);
+        page.gauge("headwater_x", "Help.", &[("a", "z")], 7.0);
+        let want = "# HELP headwater_x Help.\n# TYPE headwater_x gauge\n\
+                    headwater_x{a=\"say \\\"no\\\"\\n\\\\\"} 1.5\nheadwater_x{a=\"z\"} 7\n";
+        assert_eq!(page.text(&Registry::new()), want);
+    }
+}

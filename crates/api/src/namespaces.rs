@@ -1,0 +1,52 @@
+//! The databases and collections of an instant. They come from the plan of a restore, so that both always agree.
+
+use std::collections::BTreeMap;
+
+use headwater_model::DeploymentName;
+use headwater_protocol::admin::{Destination, PlannedNamespace, RestoreRequest};
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::lists::{NamespaceView, Namespaces, NamespacesRequest};
+
+use crate::restores::Restores;
+
+impl Restores {
+    /// One page of the databases or collections of an instant.
+    pub async fn namespaces(&self, name: &DeploymentName, request: &NamespacesRequest) -> Result<Namespaces, Refusal> {
+        let restore = RestoreRequest {
+            replica_set: request.replica_set.clone(),
+            ..RestoreRequest::everything(request.at.clone(), Destination::Archive)
+        };
+        let plan = self.plan_restore(name, &restore).await?;
+        let all = listed(&plan.namespaces, request);
+        let (namespaces, matching) = request.page.of(all, |one| one.name.as_str())?;
+        Ok(Namespaces {
+            at: plan.at,
+            behind: plan.behind,
+            matching,
+            namespaces,
+        })
+    }
+}
+
+fn listed(collections: &[PlannedNamespace], request: &NamespacesRequest) -> Vec<NamespaceView> {
+    let mut views = BTreeMap::new();
+    for collection in collections {
+        let database = collection.from.split('.').next().unwrap_or_default();
+        if request.database.as_ref().is_some_and(|only| only != database) {
+            continue;
+        }
+        let name = if request.databases {
+            database
+        } else {
+            collection.from.as_str()
+        };
+        let view = views.entry(name).or_insert_with(|| NamespaceView {
+            name: name.to_owned(),
+            ..NamespaceView::default()
+        });
+        view.documents += collection.documents;
+        view.bytes += collection.bytes;
+        view.is_estimate |= collection.is_estimate;
+    }
+    views.into_values().collect()
+}

@@ -1,0 +1,170 @@
+//! Requests that read the past. Each is checked before its answer begins; later errors end the answer's stream.
+
+use std::sync::Arc;
+
+use headwater_backup::base::archive::ArchiveStream;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::restores::Names;
+use headwater_backup::restores::past::answer::PastReads;
+use headwater_backup::restores::past::answer::answer;
+use headwater_backup::restores::past::reading::Subject;
+use headwater_model::DeploymentName;
+use headwater_protocol::admin::{At, Behind};
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::{
+    ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
+};
+use headwater_protocol::redact;
+use headwater_restore::naming::Namespaces;
+use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::listing::Listing;
+use headwater_restore::past::live::LiveDatabase;
+use headwater_restore::past::query::Query;
+use headwater_restore::past::scan::Scan;
+use headwater_restore::past::{Resumable, diff, namespace, source_diff, versions};
+
+use crate::present::Presence;
+use crate::restores::Restores;
+use crate::snapshots::Snapshots;
+
+/// Reads the past, and rewinds to it.
+pub struct Past {
+    pub(crate) ctx: NodeContext,
+    pub(crate) past_reads: PastReads,
+    pub(crate) present: Arc<Presence>,
+    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) restores: Arc<Restores>,
+}
+
+impl Past {
+    /// Finds documents at an instant.
+    pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, Refusal> {
+        let (at, options) = (request.at.clone(), request.options.clone());
+        self.read_instant(name, at, &options, Query::new(request)?).await
+    }
+
+    /// Reads documents at an instant as BSON.
+    pub async fn scan(&self, name: &DeploymentName, request: ScanRequest) -> Result<ArchiveStream, Refusal> {
+        let scan = Scan::new(&request)?;
+        self.read_instant(name, request.at, &request.options, scan).await
+    }
+
+    /// Lists the collections and views at an instant.
+    pub async fn definitions(
+        &self,
+        name: &DeploymentName,
+        request: DefinitionsRequest,
+    ) -> Result<ArchiveStream, Refusal> {
+        let listing = Listing { sizes: request.sizes };
+        self.read_instant(name, request.at, &request.options, listing).await
+    }
+
+    async fn read_instant(
+        &self,
+        name: &DeploymentName,
+        at: At,
+        options: &ReadOptions,
+        work: impl Resumable + 'static,
+    ) -> Result<ArchiveStream, Refusal> {
+        let subject = self.subject_until(name, options, &at).await?;
+        answer(&self.past_reads, subject, options, |reading, out| async move {
+            reading.run(at, work, &out).await
+        })
+        .await
+    }
+
+    /// Searches the oplog for bursts of changes.
+    pub async fn changes(&self, name: &DeploymentName, request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
+        let (bursts, interest) = Bursts::new(&request)?;
+        let options = request.options.clone();
+        let subject = self
+            .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
+            .await?;
+        answer(&self.past_reads, subject, &options, |reading, out| async move {
+            reading.changes(&request, bursts, &interest, &out).await
+        })
+        .await
+    }
+
+    /// Lists the versions of a document.
+    pub async fn versions(&self, name: &DeploymentName, request: VersionsRequest) -> Result<ArchiveStream, Refusal> {
+        let (collection, key) = (namespace(&request.namespace)?, versions::key(&request.id)?);
+        let options = request.options.clone();
+        let subject = self
+            .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
+            .await?;
+        answer(&self.past_reads, subject, &options, |reading, out| async move {
+            reading.versions(&request, &collection, &key, &out).await
+        })
+        .await
+    }
+
+    /// Compares two instants, or one with the live database.
+    pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, Refusal> {
+        let names = Namespaces::parse(&request.namespaces).map_err(Refusal::invalid)?;
+        // A comparison with the source reads only its first instant from the backup.
+        let newer = if request.to_source || request.from == At::Latest {
+            &request.from
+        } else {
+            &request.to
+        };
+        let subject = self.subject_until(name, &request.options, newer).await?;
+        let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
+        answer(&self.past_reads, subject, &request.options, |reading, out| async move {
+            if let Some(uri) = source {
+                let live = LiveDatabase::connect(&uri, is_cluster, "backup").await?;
+                let from = reading.open(&request.from, &names).await?;
+                return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
+            }
+            let from = reading.open(&request.from, &names).await?;
+            let to = reading.open(&request.to, &names).await?;
+            diff::run(&names, &from, &to, request.show, &out).await
+        })
+        .await
+    }
+
+    /// The connection string of the live database, if a diff reads it.
+    fn compared_source(&self, name: &DeploymentName, request: &DiffRequest) -> Result<Option<String>, Refusal> {
+        let state = self.ctx.control.state();
+        match (request.to_source, &request.uri) {
+            (false, None) => Ok(None),
+            (false, Some(_)) => Err(Refusal::invalid("--to-uri needs --to source")),
+            _ if request.to != At::Latest => Err(Refusal::invalid("`to_source` needs `to` to be latest")),
+            (true, Some(uri)) => Ok(Some(uri.clone())),
+            (true, None) => {
+                let is_member = request.options.replica_set.is_some() && Names::of(&state, name).is_some();
+                let own = state.deployments.get(name).map(|deployment| deployment.uri.clone());
+                let own = own.filter(|uri| !is_member && !redact::is_withheld(uri));
+                own.map(Some).ok_or_else(|| {
+                    Refusal::invalid("the daemon has no connection string for this source; give --to-uri")
+                })
+            }
+        }
+    }
+
+    /// The subject of a request that reads up to `at`, and what it lacks if that means the present.
+    async fn subject_until(
+        &self,
+        name: &DeploymentName,
+        options: &ReadOptions,
+        at: &At,
+    ) -> Result<(Subject, Option<Behind>), Refusal> {
+        let present = self.present.present_for(name, options.replica_set.as_deref(), at).await;
+        let subject = self.subject(name, options).await?;
+        // If nothing can be read, the request itself says so.
+        let latest = match at {
+            At::Latest => subject.latest().await.ok(),
+            _ => None,
+        };
+        Ok((subject, latest.and_then(|latest| present.behind(latest))))
+    }
+
+    pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {
+        self.ctx.known(name)?;
+        let member = options.replica_set.as_deref();
+        match Names::of(&self.ctx.control.state(), name).filter(|_| member.is_none()) {
+            Some(names) => self.restores.members_to_read(names).await.map(Subject::Cluster),
+            None => self.restores.member_to_read(name, member).await.map(Subject::Set),
+        }
+    }
+}

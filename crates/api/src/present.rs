@@ -1,0 +1,195 @@
+//! Decides what "now" means, for a snapshot on demand, `latest` and a hold: everything that a majority of the source had
+//! confirmed when the request came. An answer that may have less says how old it is, and why.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headwater_actors::deployment::ownership::Ownership;
+use headwater_actors::node::membership::Member;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::replica_set::catch_up::{CaughtUp, Patience};
+use headwater_cluster::Level;
+use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_protocol::admin::{At, Behind, ReplicaSetStatus};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use tokio::time::{Instant, sleep};
+
+use crate::router::Router;
+
+/// How much longer than its wait the owner of a replica set may take to answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// Within this time an agent has reported the source's position again, and a lag of a second is over.
+const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The present of a deployment, as of one request.
+pub(crate) struct Present {
+    /// The position that an answer must reach; `None` if the source could not be asked.
+    confirmed: Option<Ts>,
+    /// The position up to which every member's oplog is stored.
+    pub stored: Ts,
+    obstacle: Option<String>,
+    now_ms: i64,
+}
+
+impl Present {
+    /// For a request that does not mean the present: no answer is behind.
+    const IRRELEVANT: Present = Present {
+        confirmed: Some(Ts::ZERO),
+        stored: Ts::ZERO,
+        obstacle: None,
+        now_ms: 0,
+    };
+
+    fn of(members: &[(ReplicaSetId, CaughtUp)], now_ms: i64) -> Present {
+        let confirmed: Option<Vec<Ts>> = members.iter().map(|(_, one)| one.confirmed).collect();
+        let named = |(set, one): &(ReplicaSetId, CaughtUp)| match (members.len(), one.obstacle.as_ref()?) {
+            (1, why) => Some(why.clone()),
+            (_, why) => Some(format!("{}: {why}", set.set())),
+        };
+        Present {
+            confirmed: confirmed.map(|all| all.into_iter().max().unwrap_or_default()),
+            stored: members
+                .iter()
+                .filter_map(|(_, one)| one.stored)
+                .min()
+                .unwrap_or_default(),
+            obstacle: members.iter().find_map(named),
+            now_ms,
+        }
+    }
+
+    /// What to say about an answer that has everything up to `at`; `None` if that is the present.
+    pub fn behind(&self, at: Ts) -> Option<Behind> {
+        let otherwise = || "they are stored, but cannot be restored at present; see `headwater timeline`".to_owned();
+        self.confirmed.is_none_or(|confirmed| at < confirmed).then(|| Behind {
+            seconds: u64::try_from(self.now_ms / 1000 - i64::from(at.seconds())).unwrap_or(0),
+            reason: self.obstacle.clone().unwrap_or_else(otherwise),
+        })
+    }
+}
+
+/// Finds out what the present of a deployment is.
+pub struct Presence {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) member: Arc<Member>,
+}
+
+impl Presence {
+    /// The present, if a request for `at` means it. Call this before the stores are opened for the request.
+    pub(crate) async fn present_for(&self, name: &DeploymentName, member: Option<&str>, at: &At) -> Present {
+        match at {
+            At::Latest => self.present(name, member, Patience::Brief).await,
+            _ => Present::IRRELEVANT,
+        }
+    }
+
+    /// Lets the backup of a deployment, or of one of its members, catch up with the source.
+    pub(crate) async fn present(&self, name: &DeploymentName, member: Option<&str>, patience: Patience) -> Present {
+        let state = self.ctx.control.state();
+        let is_wanted = |set: &&ReplicaSetId| match member {
+            Some(member) => set.set() == member,
+            None => headwater_cluster::sharding::member_of(&state, set).is_none_or(|member| !member.removed),
+        };
+        let asked = state.sets_of(name).filter(is_wanted);
+        let asked = asked.map(async |set| (set.clone(), self.caught_up_at(set, Ts::ZERO, patience).await));
+        let mut members = join_all(asked).await;
+        let mut present = Present::of(&members, self.ctx.now_ms());
+        // A cluster can be restored only as far as its idlest member has entries, so those get a no-op entry.
+        if let (Some(confirmed), None) = (present.confirmed, &present.obstacle) {
+            let idle = members
+                .iter_mut()
+                .filter(|(_, one)| one.stored.is_some_and(|stored| stored < confirmed));
+            join_all(idle.map(async |(set, one)| *one = self.caught_up_at(set, confirmed, patience).await)).await;
+            present = Present {
+                confirmed: Some(confirmed),
+                ..Present::of(&members, self.ctx.now_ms())
+            };
+        }
+        present
+    }
+
+    /// Like [`ReplicaSetContext::catch_up`], at the owner. It ends in time even if the store hangs.
+    ///
+    /// [`ReplicaSetContext::catch_up`]: headwater_backup::replica_set::ReplicaSetContext::catch_up
+    pub(crate) async fn catch_up_here(
+        &self,
+        set: &ReplicaSetId,
+        at_least: Ts,
+        patience: Patience,
+    ) -> Result<CaughtUp, Refusal> {
+        let caught_up = async { self.ownership.set(set).await?.catch_up(at_least, patience).await };
+        let ended = tokio::time::timeout(patience.limit() + ANSWER_WITHIN / 2, caught_up).await;
+        ended.unwrap_or_else(|_| Err(Refusal::new(RefusalKind::Unavailable, "the store does not answer")))
+    }
+
+    async fn caught_up_at(&self, set: &ReplicaSetId, at_least: Ts, patience: Patience) -> CaughtUp {
+        let unknown = |why: String| CaughtUp {
+            obstacle: Some(why),
+            ..CaughtUp::default()
+        };
+        if self.member.only_reads() {
+            return unknown("the source is not asked when the store is read without a daemon".to_owned());
+        }
+        let deadline = Instant::now() + patience.limit();
+        let answer = loop {
+            let question = PeerRequest::CatchUp(set.clone(), at_least, patience);
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self
+                .router
+                .call_owner(set, question, Bytes::new(), left + ANSWER_WITHIN)
+                .await
+            {
+                // Another daemon may be taking the replica set over.
+                Err(refusal) if refusal.kind == RefusalKind::Unavailable && Instant::now() < deadline => {
+                    sleep(ASK_AGAIN_AFTER).await
+                }
+                answer => break answer,
+            }
+        };
+        match answer {
+            Ok(caught_up) => caught_up,
+            Err(refusal) if refusal.kind == RefusalKind::Invalid && self.ctx.control.state().level < Level::THIRD => {
+                let judged = self.caught_up_by_lag(set, deadline).await;
+                judged.unwrap_or_else(|| {
+                    unknown("the backup lags, or no agent reports; see `headwater status`".to_owned())
+                })
+            }
+            Err(refusal) => unknown(refusal.message),
+        }
+    }
+
+    /// For an owner of an earlier release, which cannot ask the source: a backup that has no lag a while after the request has
+    /// what was confirmed before it.
+    async fn caught_up_by_lag(&self, set: &ReplicaSetId, deadline: Instant) -> Option<CaughtUp> {
+        sleep(REPORTED_WITHIN).await;
+        while Instant::now() < deadline {
+            let asked = self.router.call_owner::<ReplicaSetStatus>(
+                set,
+                PeerRequest::Status(set.clone()),
+                Bytes::new(),
+                ANSWER_WITHIN,
+            );
+            if let Ok(status) = asked.await
+                && status.lag_seconds.is_some_and(|lag| lag <= 1)
+                && status
+                    .agent
+                    .is_some_and(|agent| agent.seen_seconds_ago < REPORTED_WITHIN.as_secs())
+            {
+                let stored = status.tip.map(Ts::from);
+                return Some(CaughtUp {
+                    stored,
+                    confirmed: stored,
+                    obstacle: None,
+                });
+            }
+            sleep(ASK_AGAIN_AFTER).await;
+        }
+        None
+    }
+}

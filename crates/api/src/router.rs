@@ -1,0 +1,140 @@
+//! Routes requests: to the owner of a replica set, to the leader, or to this node.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::node::rpc::{self, PeerRequest};
+use headwater_cluster::NodeId;
+use headwater_model::ReplicaSetId;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::server::Server;
+
+/// How long the owner may take to answer a request without a frame.
+pub(crate) const SHORT: Duration = Duration::from_secs(5);
+/// How long the owner may take to answer a request with a frame, which it must make durable first.
+pub(crate) const LONG: Duration = Duration::from_secs(45);
+/// How long the leader may take if the request can also be answered without it.
+pub(crate) const COURTESY: Duration = Duration::from_millis(1500);
+const ELECTION_PAUSE: Duration = Duration::from_millis(100);
+
+fn typed<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
+    serde_json::from_value(answer).map_err(Refusal::internal)
+}
+
+/// Sends requests to the node that must answer them.
+pub(crate) struct Router {
+    pub ctx: NodeContext,
+    /// It has the services, which have this router.
+    pub own: Weak<Server>,
+}
+
+impl Router {
+    /// Lets this node answer. Answers send requests in turn, and a recursive future needs a named type.
+    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Value, Refusal>> {
+        let own = self.own.upgrade();
+        let gone = || Refusal::new(RefusalKind::Unavailable, "this node is shutting down");
+        async move { own.ok_or_else(gone)?.answer(question, frame).await }.boxed()
+    }
+
+    /// Sends a request to a node, which may be this one.
+    pub async fn call_node<T: DeserializeOwned>(
+        &self,
+        id: NodeId,
+        question: PeerRequest,
+        patience: Duration,
+    ) -> Result<T, Refusal> {
+        match id == self.ctx.node {
+            true => typed(self.answer(question, Bytes::new()).await?),
+            false => rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await,
+        }
+    }
+
+    /// Sends a request to the owner of a replica set, which may be this node. If the replica set moves to another node
+    /// meanwhile, this fails at once, and the caller shall ask again.
+    pub async fn call_owner<T: DeserializeOwned>(
+        &self,
+        set: &ReplicaSetId,
+        question: PeerRequest,
+        frame: Bytes,
+        patience: Duration,
+    ) -> Result<T, Refusal> {
+        let control = &self.ctx.control;
+        let state = control.state();
+        let record = state
+            .replica_sets
+            .get(set)
+            .ok_or_else(|| not_found("replica set", set))?;
+        let (owner, epoch) = (record.node, record.epoch);
+        if owner == self.ctx.node {
+            return typed(self.answer(question, frame).await?);
+        }
+        let mut changes = control.watch();
+        let moved = changes.wait_for(|state| state.replica_sets.get(set).is_none_or(|record| record.epoch != epoch));
+        let transport = control.transport();
+        tokio::select! {
+            biased;
+            answer = rpc::ask(transport.as_ref(), owner, &question, &frame, patience) => answer,
+            _ = moved => {
+                let message = format!("{set} was given from node {owner} to another; ask again");
+                Err(Refusal::new(RefusalKind::Unavailable, message))
+            }
+        }
+    }
+
+    /// Sends a request to the leader, which may be this node.
+    pub async fn call_leader<T: DeserializeOwned>(
+        &self,
+        question: PeerRequest,
+        patience: Duration,
+    ) -> Result<T, Refusal> {
+        match self.ctx.control.is_leader() {
+            true => typed(self.answer(question, Bytes::new()).await?),
+            false => self.call_remote_leader(question, patience).await,
+        }
+    }
+
+    /// Like [`Router::call_leader`], but waits for an election and asks again until `patience` is over. Only for requests
+    /// that are safe to repeat.
+    pub async fn call_leader_with_retry<T: DeserializeOwned>(
+        &self,
+        question: PeerRequest,
+        patience: Duration,
+    ) -> Result<T, Refusal> {
+        let deadline = Instant::now() + patience;
+        loop {
+            match self.call_leader(question.clone(), patience).await {
+                Err(refusal) if refusal.kind == RefusalKind::Unavailable && Instant::now() < deadline => {
+                    sleep(ELECTION_PAUSE).await;
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    pub async fn call_remote_leader<T: DeserializeOwned>(
+        &self,
+        question: PeerRequest,
+        patience: Duration,
+    ) -> Result<T, Refusal> {
+        let control = &self.ctx.control;
+        let Some(leader) = control.leader().filter(|leader| *leader != self.ctx.node) else {
+            let message = headwater_cluster::ControlError::NoLeader.to_string();
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        };
+        rpc::ask(control.transport().as_ref(), leader, &question, &[], patience).await
+    }
+
+    /// Like [`Router::call_leader`], but waits only briefly. For answers that are only displayed, or that this node can estimate.
+    pub async fn try_call_leader<T: DeserializeOwned>(&self, question: PeerRequest) -> Result<T, Refusal> {
+        self.call_leader(question, COURTESY).await
+    }
+}

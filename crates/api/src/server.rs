@@ -1,0 +1,128 @@
+//! Answers the requests of other nodes, and those of this node to itself.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+use headwater_actors::node::Node;
+use headwater_backup::node::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
+use headwater_backup::replica_set::health;
+use headwater_host::Serve;
+use headwater_model::ReplicaSetId;
+use headwater_protocol::agent::{Accepted, PollReply, PollRequest, Refusal, RefusalKind};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::Api;
+
+/// Serves the requests of other nodes: those of Raft, and each [`PeerRequest`].
+pub(crate) struct Server {
+    pub api: Arc<Api>,
+    node: Node,
+    own: Weak<Server>,
+}
+
+impl Serve for Server {
+    fn serve(&self, kind: u8, body: Vec<u8>) -> BoxFuture<'static, Vec<u8>> {
+        if kind != KIND && kind != KIND_JOIN {
+            return self.node.ctx.control.server().serve(kind, body);
+        }
+        let own = self.own.upgrade();
+        async move {
+            let parsed = parse(body).filter(|(ask, _)| matches!(ask, PeerRequest::Join(..)) == (kind == KIND_JOIN));
+            let answer = match (own, parsed) {
+                (Some(own), Some((question, frame))) => own.answer(question, frame).await,
+                (None, _) => Err(Refusal::new(RefusalKind::Unavailable, "this node is shutting down")),
+                (_, None) => Err(Refusal::new(RefusalKind::Invalid, "this request cannot be read")),
+            };
+            serde_json::to_vec(&answer.map_or_else(Answer::Refused, Answer::Done)).unwrap_or_default()
+        }
+        .boxed()
+    }
+}
+
+impl Server {
+    /// The server of a node, with its services.
+    pub fn of(node: Node) -> Arc<Server> {
+        Arc::new_cyclic(|own| Server {
+            api: Arc::new(Api::new(node.clone(), own.clone())),
+            node,
+            own: own.clone(),
+        })
+    }
+
+    /// Answers a request of another node or of this one.
+    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Value, Refusal> {
+        let (
+            api,
+            Node {
+                ctx, ownership, agents, ..
+            },
+        ) = (&self.api, &self.node);
+        match question {
+            PeerRequest::Ping(from) => value(self.node.peers.pong(from)),
+            PeerRequest::Open(set, request) => value(ownership.set(&set).await?.open_stream(request).await?),
+            PeerRequest::SyncBegin(set) => value(ownership.set(&set).await?.sync_begin(frame).await?),
+            PeerRequest::SyncSlice(set) => {
+                let owned = ownership.owned(&set).await?;
+                value(owned.set.sync_slice(frame).await.inspect(|_| owned.slice_stored())?)
+            }
+            PeerRequest::SyncEnd(set, end) => value(ownership.set(&set).await?.sync_end(end).await?),
+            PeerRequest::Oplog(set) => {
+                let owned = ownership.owned(&set).await?;
+                value(owned.set.oplog_slice(frame).await.inspect(|_| owned.slice_stored())?)
+            }
+            PeerRequest::Documents(set) => {
+                let owned = ownership.owned(&set).await?;
+                value(owned.documents_fetched(owned.set.documents(frame).await?).await?)
+            }
+            PeerRequest::Poll(set, request) => value(self.poll(&set, request).await?),
+            PeerRequest::Status(set) => value(api.status.local_status(&set).await?),
+            PeerRequest::GroomDecision(set) => value(ownership.set(&set).await?.live_status.groom_decision()),
+            PeerRequest::Standing(set) => value(ownership.set(&set).await?.standing().await?),
+            PeerRequest::CatchUp(set, at_least, patience) => {
+                value(api.present.catch_up_here(&set, at_least, patience).await?)
+            }
+            PeerRequest::TrySource(_) | PeerRequest::TestChannels if !ctx.control.is_leader() => {
+                let message = "this node is not the leader; try again";
+                Err(Refusal::new(RefusalKind::Unavailable, message))
+            }
+            PeerRequest::TrySource(order) => value(agents.try_source(order).await),
+            PeerRequest::TestChannels => value(api.alerts.test_channels_here().await),
+            PeerRequest::Diagnose => value(api.diagnosis.diagnose_here().await),
+            PeerRequest::Report => value(api.diagnosis.report_here().await),
+            PeerRequest::Actors(only) => value(self.node.tree.views(only.as_ref())),
+            PeerRequest::Clock => value(ctx.now_ms()),
+            PeerRequest::Orders(request) => value(api.ingest.orders_here(request).await),
+            PeerRequest::Faults => value(agents.known().deployment_faults(&ctx.control.state())),
+            PeerRequest::Unopened => {
+                let views = agents
+                    .unopened()
+                    .into_iter()
+                    .map(|(name, found)| (name, health::views(found, ctx.now_ms())));
+                value(views.collect::<Vec<_>>())
+            }
+            PeerRequest::Join(token, address) => value(api.cluster.admit_node(token, address, &frame).await?),
+            PeerRequest::Enter(id) => value(api.cluster.grant_vote(id).await?),
+            PeerRequest::Expel(id) => value(api.cluster.remove_member(id).await?),
+            PeerRequest::Removed => {
+                tracing::error!(node = %ctx.node, "this node was removed from its cluster; stop it, and delete its folder");
+                self.node.member.remove();
+                value(Accepted {})
+            }
+        }
+    }
+
+    async fn poll(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
+        let (owned, compared) = (self.node.ownership.owned(set).await?, request.compared.take());
+        let mut reply = owned.set.poll(request).await?;
+        if let Some(report) = compared.filter(|_| !reply.reopen) {
+            reply.compare = owned.source_reported(report).await;
+        }
+        Ok(reply)
+    }
+}
+
+fn value(answer: impl Serialize) -> Result<Value, Refusal> {
+    serde_json::to_value(answer).map_err(Refusal::internal)
+}

@@ -1,0 +1,107 @@
+//! Snapshots, as users request and delete them.
+
+use std::sync::Arc;
+
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::replica_set::catch_up::Patience;
+use headwater_cluster::Command;
+use headwater_model::{DeploymentName, Phase, ReplicaSetId, SnapshotId};
+use headwater_protocol::admin::{Behind, SnapshotView};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+
+use crate::present::Presence;
+use crate::status::StatusViews;
+
+/// Takes, lists and deletes snapshots.
+pub struct Snapshots {
+    pub(crate) ctx: NodeContext,
+    pub(crate) present: Arc<Presence>,
+    pub(crate) status: Arc<StatusViews>,
+}
+
+impl Snapshots {
+    /// All snapshots, oldest first.
+    pub async fn snapshots(&self, name: &DeploymentName) -> Result<Vec<SnapshotView>, Refusal> {
+        self.ctx.known(name)?;
+        Ok(self.status.snapshot_views(name))
+    }
+
+    /// Requests a snapshot; [`Snapshots::snapshot`] shows when it is complete. With `current` it is rejected unless it will
+    /// have every confirmed write. A checkpoint always has, since it begins with an entry at the source.
+    pub async fn take_snapshot(&self, name: &DeploymentName, current: bool) -> Result<SnapshotView, Refusal> {
+        self.ctx.known(name)?;
+        let deployments = &self.ctx.control.state().deployments;
+        if deployments.get(name).is_some_and(|known| known.sharding.is_some()) {
+            return self.take_checkpoint(name).await;
+        }
+        let set = self.ctx.only_set(name)?;
+        let behind = self.behind_for_snapshot(&set, current).await;
+        if let (Some(behind), true) = (&behind, current) {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                format!("no snapshot of {name} was taken: {behind}"),
+            ));
+        }
+        let host = &self.ctx.host;
+        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(Refusal::internal)?;
+        let state = self.ctx.control.state();
+        let record = state
+            .replica_sets
+            .get(&set)
+            .ok_or_else(|| not_found("replica set", &set))?;
+        let command = Command::RequestSnapshot {
+            set: set.clone(),
+            id: id.clone(),
+            incarnation: record.incarnation,
+            reason: "demand".into(),
+            asked_ms: self.ctx.now_ms(),
+        };
+        submit(&self.ctx.control, command).await?;
+        let view = self.snapshot(name, &id).await?;
+        Ok(SnapshotView { behind, ..view })
+    }
+
+    async fn behind_for_snapshot(&self, set: &ReplicaSetId, current: bool) -> Option<Behind> {
+        // A scan that has not ended yet will end after every write so far, and the snapshot waits for it.
+        if self.ctx.control.state().replica_sets.get(set)?.phase <= Phase::Transferring {
+            return None;
+        }
+        let patience = if current { Patience::Long } else { Patience::Brief };
+        let present = self.present.present(set.deployment(), Some(set.set()), patience).await;
+        present.behind(present.stored)
+    }
+
+    /// One snapshot.
+    pub async fn snapshot(&self, name: &DeploymentName, id: &SnapshotId) -> Result<SnapshotView, Refusal> {
+        let found = self.snapshots(name).await?.into_iter().find(|s| s.id == *id);
+        found.ok_or_else(|| self.checkpoint_failed(name, id))
+    }
+
+    /// Deletes a snapshot; its image is removed at the next groom. The last restorable snapshot of a deployment is
+    /// deleted only with `force`.
+    pub async fn delete_snapshot(&self, name: &DeploymentName, id: &SnapshotId, force: bool) -> Result<(), Refusal> {
+        let snapshot = self.snapshot(name, id).await?;
+        let is_sound = |snapshot: &SnapshotView| snapshot.complete && snapshot.damaged.is_none();
+        if is_sound(&snapshot) && !force {
+            let others = self.snapshots(name).await?;
+            if !others.iter().any(|other| other.id != *id && is_sound(other)) {
+                let message = format!(
+                    "snapshot {id} is the last restorable point of {name}: without it nothing can be restored. To delete it all the \
+                     same: `headwater snapshot delete {name} {id} --force`"
+                );
+                return Err(Refusal::new(RefusalKind::Conflict, message));
+            }
+        }
+        if !snapshot.complete && !snapshot.members.is_empty() {
+            let message = format!("snapshot {id} of {name} is being taken; wait until it is complete or has failed");
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let command = Command::DropSnapshot {
+            set: snapshot.members.into_iter().next().unwrap_or(snapshot.replica_set),
+            id: id.clone(),
+        };
+        submit(&self.ctx.control, command).await.map(|_| ())
+    }
+}

@@ -1,0 +1,347 @@
+//! Changes the connection string of a deployment: for a new password, other hosts or options, or a renamed replica set.
+//!
+//! Only agents can reach the sources, so one of them tries the string before it is stored. The leader sends the trial
+//! with the agent's orders, and keeps it in memory. If the leader changes meanwhile, the caller asks the next one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::source_guard;
+use headwater_backup::base::submit::submit;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::replica_set::standing::BackupPosition;
+use headwater_cluster::{Command, ControlError, Deployment, Level};
+use headwater_model::{DeploymentName, Optime, ReplicaSetId};
+use headwater_protocol::admin::{ChangeSource, SourceChanged};
+use headwater_protocol::agent::{Refusal, RefusalKind, SourceTrial, SourceTried, StreamFault};
+
+use crate::deployments::Deployments;
+use crate::router::SHORT;
+
+/// How long to wait for the leader, including an election.
+const LEADER_WITHIN: Duration = Duration::from_secs(35);
+/// How long to wait until every daemon is known to be upgraded, since the former release does not know the command.
+const AGREED_WITHIN: Duration = Duration::from_secs(5);
+
+impl Deployments {
+    /// Changes the connection string of a deployment. Either the backup goes on where it was, or nothing is changed,
+    /// unless the request says that it is a new source.
+    pub async fn change_source(&self, name: &DeploymentName, change: ChangeSource) -> Result<SourceChanged, Refusal> {
+        let uri = self.checked_uri(&change.uri)?;
+        let control = &self.ctx.control;
+        // After an upgrade it takes the daemons a moment to agree that all of them know the command.
+        let mut states = control.watch();
+        let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.level >= Level::SECOND)).await;
+        let state = control.state();
+        let known = state
+            .deployments
+            .get(name)
+            .ok_or_else(|| not_found("deployment", name))?;
+        if state.level < Level::SECOND {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                ControlError::TooNew(Level::SECOND).to_string(),
+            ));
+        }
+        let (order, sets) = self.trial(name, known, &uri).await?;
+        let stored = sets.last().filter(|_| known.sharding.is_none());
+        let tried: Option<SourceTried> = self
+            .router
+            .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
+            .await?;
+        let hosts = source_guard::hosts_of(&uri);
+        // Read again after the trial: if the trial could not reach the source while the backup still streams, the new
+        // string is wrong.
+        let standings = self.standings(&sets).await?;
+        let source = Source {
+            name,
+            known,
+            stored,
+            is_same_place: !hosts.is_empty() && source_guard::hosts_of(&known.uri) == hosts,
+            is_streamed: !standings.is_empty() && standings.iter().all(|standing| standing.is_streamed),
+        };
+        let decision = source.decide(tried, change.new_source)?;
+        let of_deployment = state.replica_sets.iter().filter(|(set, _)| set.deployment() == name);
+        let ending = of_deployment.filter(|_| decision.resync);
+        let command = Command::SetSource {
+            name: name.clone(),
+            uri,
+            stored_as: decision.stored_as,
+            ending: ending.map(|(set, record)| (set.clone(), record.incarnation)).collect(),
+        };
+        submit(control, command).await?;
+        Ok(SourceChanged {
+            resync: decision.resync,
+            untried: decision.untried,
+            deployment: self.deployment(name).await?,
+        })
+    }
+
+    /// The order to try whether the backup can continue at `uri`, and the replica sets that it is about.
+    pub(crate) async fn trial(
+        &self,
+        name: &DeploymentName,
+        known: &Deployment,
+        uri: &str,
+    ) -> Result<(SourceTrial, Vec<ReplicaSetId>), Refusal> {
+        let mut sets = self.ctx.sets_of(name);
+        let members = known.sharding.as_ref().map(|sharding| &sharding.members);
+        let has_left = |set: &ReplicaSetId| members.is_some_and(|of| of.get(set.set()).is_some_and(|m| m.removed));
+        sets.retain(|set| !has_left(set));
+        let standings = self.standings(&sets).await?;
+        let tips = sets.iter().zip(&standings);
+        let tips = tips.filter_map(|(set, standing)| Some((set.set().to_owned(), standing.tip?)));
+        let mut members: BTreeMap<String, Optime> = tips.collect();
+        let stored = if known.sharding.is_none() { sets.last() } else { None };
+        let after = stored.and_then(|set| members.remove(set.set()));
+        let order = SourceTrial {
+            trial: self.ctx.host.entropy.number(),
+            deployment: name.clone(),
+            uri: uri.to_owned(),
+            after,
+            members,
+        };
+        Ok((order, sets))
+    }
+
+    async fn standings(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, Refusal> {
+        let ask = |set: &ReplicaSetId| {
+            let set = set.clone();
+            async move {
+                self.router
+                    .call_owner(&set, PeerRequest::Standing(set.clone()), Bytes::new(), SHORT)
+                    .await
+            }
+        };
+        try_join_all(sets.iter().map(ask)).await
+    }
+}
+
+/// A deployment whose source is about to change.
+struct Source<'a> {
+    name: &'a DeploymentName,
+    known: &'a Deployment,
+    /// The replica set whose data are stored; `None` for a sharded cluster, and if no agent has reached the source yet.
+    stored: Option<&'a ReplicaSetId>,
+    /// Whether the new string names the same hosts, so that only login and options differ.
+    is_same_place: bool,
+    /// Whether the source answers under its present connection string.
+    is_streamed: bool,
+}
+
+/// The decision about a change.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Decision {
+    stored_as: BTreeMap<String, String>,
+    resync: bool,
+    untried: Option<String>,
+}
+
+impl Source<'_> {
+    fn refused(&self, why: &str) -> Refusal {
+        let message = format!("{why}. Nothing was changed: {} is backed up as before", self.name);
+        Refusal::new(RefusalKind::Conflict, message)
+    }
+
+    fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, Refusal> {
+        let untried = |why: String| match self.is_same_place && !new_source {
+            // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
+            // go on, as after every lost connection.
+            true => Ok(Decision {
+                stored_as: self.known.stored_as.clone(),
+                untried: Some(why),
+                ..Decision::default()
+            }),
+            false => Err(self.refused(&why)),
+        };
+        let Some(tried) = tried else {
+            let why =
+                "no agent tried the connection string: start one with `headwater agent`, or upgrade the one that runs";
+            return untried(why.to_owned());
+        };
+        let is_lost = match &tried.fault {
+            None => false,
+            Some(StreamFault::OplogLost { detail }) if !new_source => {
+                return Err(self.refused(&format!(
+                    "the source does not hold the last stored oplog entry, so the backup cannot continue there: {detail}. If it \
+                     is meant, --new-source starts a new initial sync, and the snapshots stay"
+                )));
+            }
+            Some(StreamFault::OplogLost { .. }) => true,
+            Some(StreamFault::Unreachable { detail }) if self.is_same_place && self.is_streamed => {
+                return Err(self.refused(&format!(
+                    "the source answers under its present connection string, but not under this one: {detail}"
+                )));
+            }
+            Some(StreamFault::Unreachable { detail }) => {
+                return untried(format!("the source is not reachable: {detail}"));
+            }
+            Some(StreamFault::Refused { detail, cure }) => {
+                return Err(self.refused(&format!("the source refuses: {}; {cure}", detail.trim_end_matches('.'))));
+            }
+        };
+        let another = |what: &str| {
+            let message = format!("{what}: add it as a deployment of its own, and stop {}", self.name);
+            Err(self.refused(&message))
+        };
+        match (&self.known.sharding, &tried.cluster) {
+            (Some(known), Some(found)) if known.cluster != *found => {
+                return another(&format!("it is the sharded cluster {found}, not {}", known.cluster));
+            }
+            (Some(_), None) => return another("it is a replica set, not the sharded cluster"),
+            (None, Some(_)) if self.stored.is_some() => return another("it is a sharded cluster, not the replica set"),
+            _ => {}
+        }
+        let renamed = self.stored.zip(tried.set).filter(|(stored, set)| stored.set() != set);
+        Ok(Decision {
+            stored_as: renamed
+                .map(|(stored, set)| (set, stored.set().to_owned()))
+                .into_iter()
+                .collect(),
+            resync: is_lost || new_source,
+            untried: None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_cluster::{Sharding, State, apply};
+
+    use super::*;
+
+    fn known() -> Deployment {
+        let name = DeploymentName::new("shop").unwrap();
+        let mut state = State::default();
+        let add = Command::AddDeployment {
+            name: name.clone(),
+            uri: "mongodb://a/?replicaSet=rs0".to_owned(),
+            snapshot_interval_s: 3600,
+            created_ms: 0,
+            key: None,
+        };
+        assert!(!apply(&mut state, &add).is_refused());
+        state.deployments[&name].clone()
+    }
+
+    fn tried(set: Option<&str>, cluster: Option<&str>, fault: Option<StreamFault>) -> SourceTried {
+        SourceTried {
+            trial: 1,
+            deployment: DeploymentName::new("shop").unwrap(),
+            set: set.map(str::to_owned),
+            cluster: cluster.map(str::to_owned),
+            fault,
+        }
+    }
+
+    struct Case {
+        is_same_place: bool,
+        is_streamed: bool,
+        is_cluster: bool,
+        new_source: bool,
+    }
+
+    fn decided(case: &Case, tried: Option<SourceTried>) -> Result<Decision, String> {
+        let name = DeploymentName::new("shop").unwrap();
+        let mut known = known();
+        known.sharding = case.is_cluster.then(|| Sharding {
+            cluster: "c1".to_owned(),
+            members: BTreeMap::new(),
+        });
+        let stored = "shop/rs0".parse().unwrap();
+        let source = Source {
+            name: &name,
+            known: &known,
+            stored: (!case.is_cluster).then_some(&stored),
+            is_same_place: case.is_same_place,
+            is_streamed: case.is_streamed,
+        };
+        source.decide(tried, case.new_source).map_err(|refusal| refusal.message)
+    }
+
+    const MOVED: Case = Case {
+        is_same_place: false,
+        is_streamed: false,
+        is_cluster: false,
+        new_source: false,
+    };
+
+    #[test]
+    fn a_source_that_holds_the_last_entry_is_taken_and_a_renamed_set_keeps_its_place() {
+        assert_eq!(
+            decided(&MOVED, Some(tried(Some("rs0"), None, None))),
+            Ok(Decision::default())
+        );
+        let renamed = decided(&MOVED, Some(tried(Some("rs1"), None, None))).unwrap();
+        assert_eq!(renamed.stored_as["rs1"], "rs0");
+        assert!(!renamed.resync);
+    }
+
+    #[test]
+    fn another_oplog_is_accepted_only_on_purpose() {
+        let lost = || {
+            let detail = "truncated".to_owned();
+            Some(tried(Some("rs0"), None, Some(StreamFault::OplogLost { detail })))
+        };
+        assert!(decided(&MOVED, lost()).unwrap_err().contains("--new-source"));
+        let confirmed = Case {
+            new_source: true,
+            ..MOVED
+        };
+        assert!(decided(&confirmed, lost()).unwrap().resync);
+        assert!(
+            decided(&confirmed, Some(tried(Some("rs0"), None, None)))
+                .unwrap()
+                .resync
+        );
+        assert!(decided(&confirmed, None).is_err(), "what is there is unknown");
+    }
+
+    #[test]
+    fn a_new_password_for_the_same_hosts_does_not_need_them_to_answer_but_to_accept_it() {
+        let same = Case {
+            is_same_place: true,
+            ..MOVED
+        };
+        let down = || {
+            let detail = "connection refused".to_owned();
+            Some(tried(None, None, Some(StreamFault::Unreachable { detail })))
+        };
+        assert!(decided(&same, down()).unwrap().untried.is_some());
+        assert!(decided(&same, None).unwrap().untried.is_some());
+        let streamed = Case {
+            is_streamed: true,
+            ..same
+        };
+        let wrong_option = decided(&streamed, down()).unwrap_err();
+        assert!(
+            wrong_option.contains("under its present connection string"),
+            "{wrong_option}"
+        );
+        assert!(decided(&MOVED, down()).is_err());
+        assert!(decided(&MOVED, None).unwrap_err().contains("headwater agent"));
+        let wrong = StreamFault::Refused {
+            detail: "the source does not accept the login".to_owned(),
+            cure: "check it".to_owned(),
+        };
+        assert!(decided(&same, Some(tried(None, None, Some(wrong)))).is_err());
+    }
+
+    #[test]
+    fn a_cluster_stays_the_same_cluster() {
+        let cluster = Case {
+            is_cluster: true,
+            ..MOVED
+        };
+        assert_eq!(
+            decided(&cluster, Some(tried(None, Some("c1"), None))),
+            Ok(Decision::default())
+        );
+        assert!(decided(&cluster, Some(tried(None, Some("c2"), None))).is_err());
+        assert!(decided(&cluster, Some(tried(Some("rs0"), None, None))).is_err());
+        assert!(decided(&MOVED, Some(tried(None, Some("c1"), None))).is_err());
+    }
+}

@@ -1,0 +1,280 @@
+//! Starts a daemon. The program and the simulation both call this, each with its own environment.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use headwater_actors::node::{Duties, Node};
+use headwater_actors::tree::Child;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::settings::{LossLimits, Tuning};
+use headwater_backup::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
+use headwater_cluster::alerts::Thresholds;
+use headwater_cluster::scrub::ScrubSchedule;
+use headwater_cluster::{Control, ControlError, Identity, Network, NodeId};
+use headwater_config::Settings;
+use headwater_host::real::TlsAcceptor;
+use headwater_host::{Host, Kv, Serve};
+use headwater_model::KeyRole;
+use headwater_protocol::internal::STRANGERS;
+use headwater_store::backend::open::{Opened, StoreUris};
+use headwater_store::objects::StoreError;
+use headwater_store::ownership;
+
+use crate::Api;
+use crate::server::Server;
+
+/// How long a command may take at the leader before its outcome is unknown.
+const SUBMIT_PATIENCE: Duration = Duration::from_secs(6);
+
+/// What a daemon runs on.
+pub struct Environment {
+    /// Clock, entropy, tasks and threads.
+    pub host: Host,
+    /// Its own disk.
+    pub disk: Arc<dyn Kv>,
+    /// The stores.
+    pub stores: Opened,
+    /// The addresses of the stores.
+    pub places: StoreUris,
+    /// The way to the other daemons.
+    pub network: Arc<dyn Network>,
+    /// Its certificate; `None` for plain HTTP.
+    pub tls: Option<TlsAcceptor>,
+    /// The directory for temporary data, which is emptied; without one they stay in memory.
+    pub scratch: Option<PathBuf>,
+}
+
+/// What a daemon is given besides its settings.
+pub struct StartOptions {
+    /// The address at which other nodes reach it.
+    pub address: String,
+    /// Whether the first node of `cluster.join` begins the cluster, if the store belongs to none.
+    pub bootstrap: bool,
+    /// The API keys that it registers.
+    pub keys: [(KeyRole, String); 2],
+    /// After how many log entries Raft writes a snapshot, and how many it keeps then; `None` for its defaults.
+    pub log_entries: Option<(u64, u64)>,
+}
+
+/// Why a daemon cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Its disk or its stores cannot be used.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// Raft cannot start.
+    #[error("cannot open the control state: {0}")]
+    Control(ControlError),
+    /// It cannot become a member of the cluster.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// A running daemon.
+pub struct Daemon {
+    /// Serves users and agents.
+    pub api: Arc<Api>,
+    /// Serves other daemons.
+    pub server: Arc<dyn Serve>,
+    /// The id of its cluster.
+    pub cluster: String,
+    /// Its control state.
+    pub control: Control,
+    tree: Child,
+}
+
+impl Daemon {
+    /// Stops the actors, and then Raft. Returns once everything that was acknowledged is durable.
+    pub async fn stop(self) {
+        drop(self.tree);
+        self.control.shutdown().await;
+    }
+}
+
+/// Starts a daemon. `complete` adds to the translated settings what only the caller has, such as the master keys.
+///
+/// The only node of a cluster serves requests when this returns. One of several does so as soon as there is a leader.
+pub async fn start(
+    env: Environment,
+    settings: &Settings,
+    options: StartOptions,
+    complete: impl FnOnce(Tuning) -> Tuning,
+) -> Result<Daemon, StartError> {
+    let mut tuning = complete(tuned(settings));
+    let NodeIdentity { identity, node, voters } = enrol(&env, settings, &options, &mut tuning).await?;
+    env.network.at_home(&identity.cluster, node.0);
+    let mut raft = timed(
+        settings,
+        headwater_cluster::Settings::among(voters, env.network.clone()),
+    );
+    if let Some(entries) = options.log_entries {
+        (raft.entries_between_images, raft.entries_kept) = entries;
+    }
+    let control = Control::start(&env.host, env.disk, node, raft)
+        .await
+        .map_err(StartError::Control)?;
+    if let Some(leftovers) = env.scratch.clone() {
+        env.host.blocking(move || std::fs::remove_dir_all(leftovers).ok()).await;
+    }
+    let separate_stores = env.stores.separate_stores().cloned().collect();
+    let tuning = Tuning {
+        scratch: env.scratch,
+        cluster: identity.cluster.clone(),
+        address: Some(options.address),
+        backing_sets: env.stores.backing_sets,
+        ..tuning
+    };
+    let node = Node::new(NodeContext::new(env.host, control.clone(), env.stores.objects, tuning));
+    let server = Server::of(node.clone());
+    let (access, status) = (server.api.access.clone(), server.api.status.clone());
+    let duties = Duties {
+        addresses: env.network.addresses().clone(),
+        separate_stores,
+        tls: env.tls,
+        admit_keys: Arc::new(move || {
+            let (access, keys) = (access.clone(), options.keys.clone());
+            let admitted = async move {
+                for (role, key) in keys {
+                    access
+                        .admit(&key, role, &format!("node-{}-{role}", access.ctx.node))
+                        .await?;
+                }
+                Ok(())
+            };
+            admitted.boxed()
+        }),
+        survey: Arc::new(move || {
+            let status = status.clone();
+            async move { status.survey(&status.ctx.control.state(), None).await.sights(&status) }.boxed()
+        }),
+    };
+    if control.is_leader() && control.voters().len() == 1 {
+        let joined = node.member.join(&duties).await;
+        joined.map_err(|refusal| StartError::Rejected(refusal.message))?;
+    }
+    Ok(Daemon {
+        api: server.api.clone(),
+        server,
+        cluster: identity.cluster,
+        control,
+        tree: node.run(duties),
+    })
+}
+
+/// Finds out which node this is, or makes it one, and checks that the stores belong to its cluster.
+async fn enrol(
+    env: &Environment,
+    settings: &Settings,
+    options: &StartOptions,
+    tuning: &mut Tuning,
+) -> Result<NodeIdentity, StartError> {
+    let (address, objects) = (&options.address, env.stores.objects.as_ref());
+    let listed = (STRANGERS..).zip(settings.join.iter().cloned());
+    let others = listed
+        .clone()
+        .filter(|(_, other)| !options.bootstrap || other != address);
+    tuning.seeds = others.map(|(id, _)| NodeId(id)).collect();
+    let is_new = Identity::load(&env.disk).map_err(JoinError::Disk)?.is_none();
+    // If the store has an owner, the first node has lost its disk and joins like any other.
+    let begins = options.bootstrap
+        && settings.join.first() == Some(address)
+        && is_new
+        && ownership::owner(objects).await.map_err(JoinError::Store)?.is_none();
+    tuning.unshareable = env.stores.without_conditions.first().map(|store| {
+        format!(
+            "{store} does not honour conditional writes, so two daemons could replace each other's oplog there: run a single \
+             daemon, or move the backups to another service with `headwater store move`"
+        )
+    });
+    let ask = if begins { Vec::new() } else { tuning.seeds.clone() };
+    if let Some(reason) = tuning.unshareable.clone().filter(|_| is_new && !ask.is_empty()) {
+        return Err(StartError::Rejected(reason));
+    }
+    let addresses = env.network.addresses();
+    addresses.know(listed);
+    let joining = JoinOptions {
+        address: address.clone(),
+        ask,
+        program: tuning.program,
+    };
+    let enrolled = join(&env.host, &env.disk, objects, &joining, &*env.network, addresses).await?;
+    match env.stores.require_in_use(&env.places).await {
+        // A store that does not answer must not keep the node from taking part in Raft.
+        Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store is not checked yet: {error}"),
+        looked => looked.map_err(JoinError::Store)?,
+    }
+    claim_separate_stores(&env.disk, objects, env.stores.separate_stores(), &enrolled.identity).await?;
+    Ok(enrolled)
+}
+
+/// Translates the settings for the actors.
+fn tuned(settings: &Settings) -> Tuning {
+    Tuning {
+        memtable_bytes: settings.memtable_budget_bytes,
+        block_cache_bytes: settings.block_cache_bytes,
+        snapshot_interval_s: settings.snapshot_interval_seconds,
+        scrub_schedule: ScrubSchedule {
+            cycle_days: settings.scrub_cycle_days,
+        },
+        check_bytes_per_second: settings.check_bytes_per_second,
+        verification_interval_s: settings.verification_interval_seconds,
+        comparison_interval_s: settings.comparison_interval_seconds,
+        loss: LossLimits {
+            percent: settings.alert_loss_percent,
+            within_s: u32::try_from(settings.alert_loss_within_seconds).unwrap_or(u32::MAX),
+        },
+        thresholds: Thresholds {
+            oplog_behind_s: settings.alert_oplog_behind_seconds,
+            agent_down_s: settings.alert_agent_down_seconds,
+            node_down_s: settings.alert_node_down_seconds,
+            verification_interval_s: settings.verification_interval_seconds,
+            free_space_percent: settings.alert_free_space_percent,
+            ..Thresholds::default()
+        },
+        encrypt: settings.encrypt,
+        ..Tuning::default()
+    }
+}
+
+/// Raft's timeouts. A follower starts an election after four to seven heartbeats without the leader: by default 500 to 800
+/// ms, with which a cluster has no leader for 1.7 s at most.
+fn timed(settings: &Settings, raft: headwater_cluster::Settings) -> headwater_cluster::Settings {
+    headwater_cluster::Settings {
+        heartbeat_ms: settings.heartbeat_ms,
+        election_min_ms: settings.heartbeat_ms * 25 / 6,
+        election_max_ms: settings.heartbeat_ms * 20 / 3,
+        submit_timeout: SUBMIT_PATIENCE,
+        ..raft
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_config::Sources;
+
+    use super::*;
+
+    #[test]
+    fn settings_reach_the_work_they_are_about() {
+        let text = "alerts:\n  nodeDown: 20m\n  freeSpace: 3%\n  oplogBehind: 90m\nchecks:\n  readRate: 3MiB\nhead:\n  blockCache: 5MiB\ncluster:\n  heartbeat: 300ms\n";
+        let sources = Sources {
+            flags: vec![],
+            env: &|_| None,
+            file: Some(("headwater.yaml", text)),
+        };
+        let settings = Settings::resolve(&sources).unwrap();
+        let raft = timed(&settings, headwater_cluster::Settings::single(NodeId(1)));
+        assert_eq!(
+            (raft.heartbeat_ms, raft.election_min_ms, raft.election_max_ms),
+            (300, 1250, 2000)
+        );
+        let tuning = tuned(&settings);
+        assert_eq!(tuning.thresholds.node_down_s, 20 * 60);
+        assert_eq!(tuning.thresholds.free_space_percent, 3);
+        assert_eq!(tuning.thresholds.oplog_behind_s, 90 * 60);
+        assert_eq!(tuning.check_bytes_per_second, 3 << 20);
+        assert_eq!(tuning.block_cache_bytes, 5 << 20);
+    }
+}

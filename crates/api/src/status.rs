@@ -1,0 +1,317 @@
+//! What users see of the control state, the stores and the live status.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_actors::deployment::ownership::Ownership;
+use headwater_actors::node::agent_registry::Agents;
+use headwater_actors::node::failure_detector::Peers;
+use headwater_actors::node::store_guard::StoreStatus;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::error::not_found;
+use headwater_backup::node::{sharding, store_conditions};
+use headwater_backup::restores::{bases, eras, oplog_range, undamaged};
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
+use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
+use headwater_protocol::admin::{
+    DeploymentState, DeploymentView, EncryptionView, Position, Range, SnapshotView, Timeline, TimelineRange,
+};
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::redact;
+use headwater_restore::plan::{Base, ContiguousRange, Restorable};
+
+use crate::checkpoints;
+use crate::router::Router;
+use crate::schedule::{explain, tier_text};
+
+/// The state of the backups, and what can be restored.
+pub struct StatusViews {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) agents: Arc<Agents>,
+    pub(crate) store: Arc<StoreStatus>,
+}
+
+impl StatusViews {
+    pub(crate) async fn deployment_view(&self, name: &DeploymentName) -> Result<DeploymentView, Refusal> {
+        let state = self.ctx.control.state();
+        let deployment = state
+            .deployments
+            .get(name)
+            .ok_or_else(|| not_found("deployment", name))?;
+        let (replica_sets, health) = self.health_of(name).await?;
+        let is_unreached = replica_sets.is_empty() && deployment.active;
+        let unreached = health.troubles.first().filter(|_| is_unreached);
+        Ok(DeploymentView {
+            unreached: unreached.map(|trouble| trouble.reason.clone()),
+            name: name.clone(),
+            uri: redact::uri(&deployment.uri),
+            remarks: headwater_mongo::check(&deployment.uri).unwrap_or_default(),
+            kind: sharding::kind(deployment).to_owned(),
+            state: if deployment.active {
+                DeploymentState::Active
+            } else {
+                DeploymentState::Stopped
+            },
+            snapshot_interval_seconds: deployment.schedule.timetable.interval_s,
+            stop_balancer: deployment.balancer.stop,
+            encryption: deployment.key.as_ref().map(|wrapped| EncryptionView {
+                data_key: wrapped.key,
+                master_key: wrapped.master.clone(),
+            }),
+            backup: Some(health),
+            replica_sets,
+        })
+    }
+
+    pub(crate) fn snapshot_views(&self, name: &DeploymentName) -> Vec<SnapshotView> {
+        self.snapshot_views_in(&self.ctx.control.state(), name)
+    }
+
+    /// Like [`StatusViews::snapshot_views`], for any control state, such as that after a planned change.
+    pub(crate) fn snapshot_views_in(&self, state: &State, name: &DeploymentName) -> Vec<SnapshotView> {
+        let of_deployment = state.snapshots_of_deployment(name);
+        let plans: BTreeMap<ReplicaSetId, _> = self
+            .ctx
+            .sets_of(name)
+            .into_iter()
+            .filter_map(|set| Some((set.clone(), retention::plan(state, &set, self.ctx.now_ms())?)))
+            .collect();
+        let views: Vec<_> = of_deployment
+            .map(|((set, id), s)| {
+                let mut view = snapshot_view(state, set, id, s);
+                explain(&mut view, plans.get(set));
+                if self.store.is_emptied() {
+                    view.damaged = Some(store_conditions::EMPTIED.to_owned());
+                }
+                (s.asked_ms, view)
+            })
+            .collect();
+        let mut views = checkpoints::joined(views, state);
+        views.extend(checkpoints::open_views(state, name));
+        views.sort_by(|a, b| (a.0, &a.1.id).cmp(&(b.0, &b.1.id)));
+        views.into_iter().map(|(_, view)| view).collect()
+    }
+
+    /// The instants to which a deployment can be restored.
+    pub async fn timeline(&self, name: &DeploymentName) -> Result<Timeline, Refusal> {
+        self.ctx.known(name)?;
+        // Read before the state from which the ranges are made, so that every listed snapshot is in a range.
+        let mut snapshots = self.snapshot_views(name);
+        let state = self.ctx.control.state();
+        let (mut ranges, mut joined) = (Vec::new(), Vec::new());
+        for id in self.ctx.sets_of(name) {
+            let set = self.ownership.to_read(&id).await?;
+            let (_, record) = set.record()?;
+            for incarnation in (1..=record.incarnation.0).map(Incarnation) {
+                let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
+                let all = bases(&state, &id, &record);
+                let whole = all.iter().filter(|base| !base.is_damaged).cloned().collect();
+                let whole = offered(whole, incarnation, &oplog);
+                let view = |(range, damaged)| TimelineRange {
+                    replica_set: id.clone(),
+                    incarnation,
+                    range,
+                    damaged,
+                };
+                for range in offered(all, incarnation, &oplog) {
+                    joined.push(view((range, false)));
+                    ranges.extend(by_damage(range, &whole).into_iter().map(view));
+                }
+            }
+        }
+        // A snapshot that was removed meanwhile is not offered.
+        snapshots.retain(|view| {
+            let of = view.members.first().unwrap_or(&view.replica_set);
+            !view.complete || state.snapshots.contains_key(&(of.clone(), view.id.clone()))
+        });
+        let whole_cluster = self.whole_cluster(&state, name, &joined).await?;
+        Ok(Timeline {
+            ranges,
+            snapshots,
+            whole_cluster,
+        })
+    }
+
+    /// The cluster times at which every member of that time can be restored; empty for a replica set.
+    async fn whole_cluster(
+        &self,
+        state: &State,
+        name: &DeploymentName,
+        ranges: &[TimelineRange],
+    ) -> Result<Vec<Range>, Refusal> {
+        let config = headwater_cluster::checkpoints::config_server_set(state, name);
+        let mut all = Vec::new();
+        for of_config in ranges
+            .iter()
+            .filter(|range| Some(&range.replica_set) == config.as_ref())
+        {
+            let range = Restorable {
+                incarnation: of_config.incarnation,
+                from: of_config.range.from.into(),
+                to: of_config.range.to.into(),
+            };
+            let config = self.ownership.to_read(&of_config.replica_set).await?;
+            all.extend(eras::readable_eras(&config, range).await?);
+        }
+        Ok(eras::whole(&all, |set| {
+            let own = ranges.iter().filter(|range| range.replica_set.set() == set);
+            own.map(|range| range.range).collect()
+        }))
+    }
+}
+
+/// The stretches of one incarnation in which every instant can be restored, oldest first. A snapshot without oplog
+/// after it makes no stretch, unless it is the newest one.
+pub(crate) fn restorable(
+    state: &State,
+    id: &ReplicaSetId,
+    record: &ReplicaSet,
+    incarnation: Incarnation,
+    oplog_range: Option<ContiguousRange>,
+) -> Vec<Range> {
+    offered(
+        bases(state, id, record),
+        incarnation,
+        &undamaged(state, id, oplog_range),
+    )
+}
+
+/// Counts only what can be restored from a snapshot. The recovery image may be replaced at any moment, and what depends
+/// on it alone would be gone.
+fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[ContiguousRange]) -> Vec<Range> {
+    bases.retain(|base| base.incarnation == incarnation && base.snapshot.is_some());
+    let begins = |at| oplog_ranges.iter().any(|range| range.start <= at && at <= range.tip);
+    let newest = bases.iter().map(|base| base.at).max();
+    bases.retain(|base| begins(base.at) || Some(base.at) == newest);
+    let ranges = headwater_restore::plan::restorable(&bases, oplog_ranges).into_iter();
+    ranges
+        .map(|range| Range {
+            from: range.from.into(),
+            to: range.to.into(),
+        })
+        .collect()
+}
+
+/// Splits a range into the parts that lie in one of the sorted `whole` ones, and the others, which come with `true`.
+fn by_damage(range: Range, whole: &[Range]) -> Vec<(Range, bool)> {
+    let part = |from: u64, to: u64| Range {
+        from: Ts(from).into(),
+        to: Ts(to).into(),
+    };
+    let (mut next, last) = (Ts::from(range.from).0, Ts::from(range.to).0);
+    let mut parts = Vec::new();
+    for within in whole {
+        let (from, to) = (Ts::from(within.from).0.max(next), Ts::from(within.to).0.min(last));
+        if from <= to {
+            parts.extend((next < from).then(|| (part(next, from - 1), true)));
+            parts.push((part(from, to), false));
+            next = to + 1;
+        }
+    }
+    parts.extend((next <= last).then(|| (part(next, last), true)));
+    parts
+}
+
+fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &Snapshot) -> SnapshotView {
+    let image = snapshot.image.as_ref();
+    SnapshotView {
+        id: id.clone(),
+        replica_set: set.clone(),
+        incarnation: image.map_or(Incarnation(0), |i| i.incarnation),
+        at: image.map(|i| Position::from(i.at.ts)),
+        created: rfc3339(snapshot.completed_ms.unwrap_or(snapshot.asked_ms)),
+        complete: image.is_some(),
+        logical_bytes: image.map_or(0, |i| i.logical_bytes),
+        stored_bytes: snapshot.stored_bytes,
+        documents: image.map_or(0, |i| i.documents),
+        collections: image.map_or(0, |i| i.collections),
+        reason: snapshot.reason.clone(),
+        tiers: snapshot.tiers.iter().map(tier_text).collect(),
+        expires: snapshot.expires_ms.map(rfc3339),
+        keep: snapshot.keep,
+        kept_because: Vec::new(),
+        damaged: state
+            .damage_of(set, id)
+            .map(|(object, damage)| format!("{object}: {}", damage.detail)),
+        members: Vec::new(),
+        is_of_member: snapshot.checkpoint.is_none() && headwater_cluster::sharding::member_of(state, set).is_some(),
+        possibly_inconsistent: snapshot.possibly_inconsistent.clone(),
+        differed_until: image
+            .and_then(|image| state.repair_after(set, image.incarnation, image.at.ts))
+            .map(|repair| repair.at.ts.into()),
+        waits_for: None,
+        behind: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Optime;
+
+    use super::*;
+
+    fn at(n: u32) -> Optime {
+        Optime::new(Ts::new(n, 1), 1)
+    }
+
+    fn base(n: u32, is_snapshot: bool) -> Base {
+        Base {
+            name: n.to_string(),
+            snapshot: is_snapshot.then(|| SnapshotId::new(&format!("s-{n}")).unwrap()),
+            incarnation: Incarnation(1),
+            at: at(n),
+            documents: 0,
+            bytes: 0,
+            is_damaged: false,
+        }
+    }
+
+    #[test]
+    fn a_range_is_damaged_where_no_whole_image_leads() {
+        let range = |from: u64, to: u64| Range {
+            from: Ts(from).into(),
+            to: Ts(to).into(),
+        };
+        assert_eq!(by_damage(range(10, 40), &[range(10, 40)]), [(range(10, 40), false)]);
+        assert_eq!(by_damage(range(10, 40), &[range(1, 5)]), [(range(10, 40), true)]);
+        assert_eq!(
+            by_damage(range(10, 40), &[range(20, 30)]),
+            [(range(10, 19), true), (range(20, 30), false), (range(31, 40), true)]
+        );
+    }
+
+    #[test]
+    fn what_only_a_recovery_image_leads_to_is_not_offered() {
+        let oplog_range = |start, tip| ContiguousRange {
+            incarnation: Incarnation(1),
+            start: at(start),
+            tip: at(tip),
+        };
+        let offered = |bases: Vec<Base>, oplog_ranges: &[ContiguousRange]| -> Vec<(u32, u32)> {
+            let ranges = super::offered(bases, Incarnation(1), oplog_ranges).into_iter();
+            ranges.map(|range| (range.from.t, range.to.t)).collect()
+        };
+        let (snapshot, recovery_image) = (|n| base(n, true), |n| base(n, false));
+        assert_eq!(
+            offered(vec![recovery_image(20), snapshot(30)], &[oplog_range(10, 40)]),
+            [(30, 40)]
+        );
+        assert_eq!(
+            offered(vec![snapshot(20), recovery_image(30)], &[oplog_range(10, 40)]),
+            [(20, 40)]
+        );
+        assert_eq!(offered(vec![recovery_image(30)], &[oplog_range(10, 40)]), []);
+        let torn = [oplog_range(10, 25), oplog_range(27, 40)];
+        assert_eq!(offered(vec![snapshot(20), recovery_image(30)], &torn), [(20, 25)]);
+        // A snapshot whose oplog was released makes no stretch, but the newest one is still a single instant.
+        assert_eq!(
+            offered(vec![snapshot(5), snapshot(20)], &[oplog_range(10, 40)]),
+            [(20, 40)]
+        );
+        assert_eq!(offered(vec![snapshot(5)], &[oplog_range(10, 40)]), [(5, 5)]);
+    }
+}

@@ -1,0 +1,417 @@
+//! The state of all backups at this moment. The owners of the replica sets report theirs, and the leader reports what agents say.
+//!
+//! Spans are measured by monotonic time, so a wrong clock makes no figure wrong. After a restart of a daemon, the open
+//! alerts show what holds until an agent reports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headwater_backup::base::error::not_found;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::node::sharding;
+use headwater_backup::replica_set::health::{self, HealthInputs};
+use headwater_backup::replica_set::live_status::AgentReport;
+use headwater_backup::restores::oplog_range;
+use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
+use headwater_cluster::sharding::member_of;
+use headwater_cluster::{ReplicaSet, State};
+use headwater_model::{BackupState, DeploymentName, ReplicaSetId, server_version};
+use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::plan::ContiguousRange;
+use headwater_store::objects::StoreError;
+use tokio::time::{Instant, timeout};
+
+use crate::checkpoints;
+use crate::status::StatusViews;
+use crate::status::restorable;
+
+/// How long the owner of a replica set may take to report its state.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the store may take to show the oplog of a replica set whose owner does not answer.
+const STORE_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The result of a survey.
+pub(crate) struct Survey {
+    /// The status of each replica set, and whether its owner reported it.
+    sets: BTreeMap<ReplicaSetId, (ReplicaSetStatus, bool)>,
+    /// Why agents cannot open a stream, for the deployments that the leader can judge.
+    unopened: BTreeMap<DeploymentName, Vec<Condition>>,
+    /// Why the state of a replica set is not known, if there is one.
+    refused: Option<Refusal>,
+}
+
+impl Survey {
+    /// The survey, or an error if any replica set is missing in it.
+    pub fn require_complete(self) -> Result<Survey, Refusal> {
+        match self.refused {
+            Some(refusal) => Err(refusal),
+            None => Ok(self),
+        }
+    }
+
+    /// The facts from which alerts are made.
+    pub fn sights(&self, views: &StatusViews) -> AlertInputs {
+        let answered = self.sets.iter().filter(|(_, (_, is_owners))| *is_owners);
+        let now_ms = views.ctx.now_ms();
+        let sight = |status: &ReplicaSetStatus| ReplicaSetHealth {
+            tip_s: status.tip.map(|at| at.t),
+            applied_s: status
+                .applied
+                .filter(|_| status.phase == Phase::Complete)
+                .map(|at| at.t),
+            conditions: health::conditions(&status.troubles, now_ms),
+            clocks: status
+                .clocks
+                .map(|clocks| (clocks.agent_ahead_seconds, clocks.source_ahead_seconds)),
+            unknown_options: status.unknown_options.clone(),
+        };
+        AlertInputs {
+            sets: answered
+                .map(|(set, (status, _))| (set.clone(), sight(status)))
+                .collect(),
+            unreached: self.unopened.clone(),
+            nodes: views.peers.health(),
+            directories: views.peers.directories(),
+        }
+    }
+
+    /// The state of a deployment: the worst of its own and those of its replica sets.
+    pub fn health(&self, state: &State, name: &DeploymentName, now_ms: i64) -> Health {
+        let is_there = |set: &ReplicaSetId| member_of(state, set).is_none_or(|member| !member.removed);
+        let sets: Vec<&ReplicaSetStatus> = self
+            .sets
+            .range(ReplicaSetId::all_of(name))
+            .filter(|(set, _)| is_there(set))
+            .map(|(_, (status, _))| status)
+            .collect();
+        let is_complete = !sets.is_empty() && sets.iter().all(|set| set.phase == Phase::Complete);
+        let mut all: Vec<Condition> = Vec::new();
+        for set in &sets {
+            all.extend(
+                health::conditions(&set.troubles, now_ms)
+                    .into_iter()
+                    .map(|condition| match condition.state {
+                        BackupState::Stopped => condition,
+                        _ if sets.len() == 1 => condition,
+                        _ => Condition {
+                            reason: format!("{}: {}", set.name.set(), condition.reason),
+                            ..condition
+                        },
+                    }),
+            );
+        }
+        let is_unseen = |set: &ReplicaSetId| is_there(set) && !self.sets.contains_key(set);
+        if let Some(refusal) = self.refused.as_ref().filter(|_| state.sets_of(name).any(is_unseen)) {
+            all.push(Condition::hindered(now_ms, refusal.message.clone()));
+        }
+        if state.deployments.get(name).is_some_and(|deployment| !deployment.active) {
+            all.push(alerts::stopped(state, name));
+        } else if sets.is_empty() {
+            all.extend(self.unopened.get(name).into_iter().flatten().cloned());
+        }
+        health::of(all, is_complete, now_ms)
+    }
+}
+
+/// Replaces the owner's condition that no agent reports by the reason that the leader knows: agents run, but cannot
+/// open a stream.
+fn add_agent_fault(status: &mut ReplicaSetStatus, unopened: &[Condition], now_ms: i64) {
+    if unopened.is_empty() {
+        return;
+    }
+    let mut all = health::conditions(&status.troubles, now_ms);
+    all.retain(|condition| condition.state != BackupState::NoAgent);
+    all.extend(unopened.iter().cloned());
+    status.problem = unopened.first().map(|condition| condition.reason.clone());
+    let health = health::of(all, status.phase == Phase::Complete, now_ms);
+    (status.state, status.troubles) = (Some(health.state), health.troubles);
+}
+
+impl StatusViews {
+    /// Collects the state of all deployments, or of one.
+    pub(crate) async fn survey(&self, state: &State, only: Option<&DeploymentName>) -> Survey {
+        let now_ms = self.ctx.now_ms();
+        let unopened: Result<Vec<(DeploymentName, Vec<TroubleView>)>, Refusal> =
+            self.router.try_call_leader(PeerRequest::Unopened).await;
+        let unopened: BTreeMap<DeploymentName, Vec<Condition>> = match unopened {
+            Ok(said) => said
+                .into_iter()
+                .map(|(name, troubles)| (name, health::conditions(&troubles, now_ms)))
+                .collect(),
+            Err(_) => self.agents.unopened(),
+        };
+        let wanted = state.replica_sets.keys();
+        let wanted = wanted.filter(|set| only.is_none_or(|name| set.deployment() == name));
+        let asked = wanted.map(|set| async move { (set.clone(), self.replica_set_status(state, set).await) });
+        let (mut sets, mut refused) = (BTreeMap::new(), None);
+        for (set, answer) in join_all(asked).await {
+            let (mut status, is_owners) = match answer {
+                Ok(found) => found,
+                // The replica set was removed meanwhile.
+                Err(refusal) if refusal.kind == RefusalKind::NotFound => continue,
+                Err(refusal) => {
+                    refused = Some(refusal);
+                    continue;
+                }
+            };
+            if let Some(said) = unopened.get(set.deployment()) {
+                add_agent_fault(&mut status, said, now_ms);
+            }
+            sets.insert(set, (status, is_owners));
+        }
+        Survey {
+            sets,
+            unopened,
+            refused,
+        }
+    }
+
+    /// The replica sets of one deployment, and its state.
+    pub(crate) async fn health_of(&self, name: &DeploymentName) -> Result<(Vec<ReplicaSetStatus>, Health), Refusal> {
+        let state = self.ctx.control.state();
+        let survey = self.survey(&state, Some(name)).await.require_complete()?;
+        let health = survey.health(&state, name, self.ctx.now_ms());
+        Ok((survey.sets.into_values().map(|(status, _)| status).collect(), health))
+    }
+
+    /// The status of the whole cluster.
+    pub async fn status(&self) -> Result<Status, Refusal> {
+        let control = &self.ctx.control;
+        let state = control.state();
+        let survey = self.survey(&state, None).await.require_complete()?;
+        let deployments = state.deployments.keys().map(|name| {
+            let health = survey.health(&state, name, self.ctx.now_ms());
+            DeploymentStatus {
+                name: name.clone(),
+                state: health.state,
+                troubles: health.troubles,
+            }
+        });
+        let deployments = deployments.collect();
+        let open_alerts: Vec<_> = self.all_alerts(&state, &survey);
+        let open_alerts: Vec<_> = open_alerts.into_iter().filter(|alert| alert.ended.is_none()).collect();
+        let mut messages: Vec<String> = open_alerts.iter().map(|alert| alert.text.clone()).collect();
+        messages.extend(checkpoints::troubles(&state));
+        if control.leader().is_none() {
+            messages.push(headwater_cluster::ControlError::NoLeader.to_string());
+        }
+        Ok(Status {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            deployments,
+            replica_sets: survey.sets.into_values().map(|(status, _)| status).collect(),
+            alerts: messages,
+            open_alerts,
+        })
+    }
+
+    /// The status that the owner reports, with `true`. If the owner does not answer, what this node can see, with `false`.
+    async fn replica_set_status(&self, state: &State, id: &ReplicaSetId) -> Result<(ReplicaSetStatus, bool), Refusal> {
+        match self
+            .router
+            .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
+            .await
+        {
+            Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
+                let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
+                let read = async { oplog_range(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
+                let oplog_range = match timeout(STORE_PATIENCE, read).await {
+                    Ok(Ok(range)) => range,
+                    // Neither a missing master key nor a store that does not answer may hide the state of all others.
+                    Ok(Err(other)) if other.kind != RefusalKind::Unavailable => return Err(other),
+                    _ => None,
+                };
+                let mut conditions = alerts::open_conditions(state, &id.to_string());
+                conditions.push(Condition::hindered(self.ctx.now_ms(), refusal.message.clone()));
+                let mut status = self.status_with(state, id, record, oplog_range, conditions);
+                status.problem.get_or_insert(refusal.message);
+                Ok((status, false))
+            }
+            answer => Ok((answer?, true)),
+        }
+    }
+
+    /// The status of a replica set that is not open here, with these conditions and those that always hold.
+    fn status_with(
+        &self,
+        state: &State,
+        id: &ReplicaSetId,
+        record: &ReplicaSet,
+        oplog_range: Option<ContiguousRange>,
+        mut conditions: Vec<Condition>,
+    ) -> ReplicaSetStatus {
+        conditions.extend(self.standing_conditions(state, id));
+        let health = health::of(conditions, record.phase == Phase::Complete, self.ctx.now_ms());
+        ReplicaSetStatus {
+            state: Some(health.state),
+            troubles: health.troubles,
+            ..self.plain_status(state, id, record, oplog_range)
+        }
+    }
+
+    /// The conditions that hold even if no task works on the backup: stopped, and damage.
+    fn standing_conditions(&self, state: &State, id: &ReplicaSetId) -> Vec<Condition> {
+        let has_left = member_of(state, id).is_some_and(|member| member.removed);
+        let is_stopped = state.deployments.get(id.deployment()).is_none_or(|d| !d.active);
+        let stopped = match (has_left, is_stopped) {
+            (true, _) => {
+                let reason = "the shard left its cluster; its snapshots stay".to_owned();
+                Some(Condition::new(BackupState::Stopped, None, reason))
+            }
+            (false, true) => Some(alerts::stopped(state, id.deployment())),
+            (false, false) => None,
+        };
+        stopped.into_iter().chain(alerts::damage(state, id)).collect()
+    }
+
+    /// The status according to the control state and the stores.
+    fn plain_status(
+        &self,
+        state: &State,
+        id: &ReplicaSetId,
+        record: &ReplicaSet,
+        oplog_range: Option<ContiguousRange>,
+    ) -> ReplicaSetStatus {
+        let ranges = restorable(state, id, record, record.incarnation, oplog_range);
+        let views = self.snapshot_views(id.deployment()).into_iter().rev();
+        let role = sharding::role(state, id, &AgentReport::default());
+        let support = server_version::support(&record.source_version, role.is_some());
+        ReplicaSetStatus {
+            name: id.clone(),
+            role,
+            server_version: support.map(|_| record.source_version.clone()),
+            version_support: support.map(|support| support.text().to_owned()),
+            node: Some(record.node.0),
+            incarnation: record.incarnation,
+            phase: record.phase,
+            tip: oplog_range.map(|range| range.tip.ts.into()),
+            applied: None,
+            lag_seconds: None,
+            restorable: ranges.last().copied(),
+            last_snapshot: views
+                .into_iter()
+                .find(|s| s.complete && (s.replica_set == *id || s.members.contains(id))),
+            scan: None,
+            problem: record.problem.clone(),
+            state: None,
+            troubles: Vec::new(),
+            agent: None,
+            clocks: None,
+            unknown_options: Vec::new(),
+            storage: None,
+            integrity: crate::checks::integrity_status(state, id, self.ctx.now_ms()),
+        }
+    }
+
+    /// The status of a replica set that this node owns. It may have to open the stores first, so it is answered without them
+    /// once they are known to be in trouble.
+    pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
+        let without_store = || {
+            let (state, conditions) = (self.ctx.control.state(), self.store.conditions());
+            let record = state
+                .replica_sets
+                .get(id)
+                .filter(|record| self.ownership.owns(record))?;
+            (!conditions.is_empty()).then(|| self.status_with(&state, id, record, None, conditions))
+        };
+        let mut opened = std::pin::pin!(self.opened_status(id));
+        loop {
+            match timeout(PATIENCE / 2, &mut opened).await {
+                Ok(Ok(status)) => return Ok(status),
+                Ok(Err(refusal)) => return without_store().ok_or(refusal),
+                Err(_) => {}
+            }
+            if let Some(status) = without_store() {
+                return Ok(status);
+            }
+        }
+    }
+
+    async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
+        let owned = self.ownership.owned(id).await?;
+        let set = &owned.set;
+        let state = self.ctx.control.state();
+        let (_, record) = set.record()?;
+        // Before the tip, so that the head is never shown ahead of it.
+        let applied = set.live_status.applied();
+        let stores = set.stores(record.incarnation).await;
+        // An oplog whose end is damaged can be read, but nobody knows its tip.
+        let oplog_range = oplog_range(set, &state, record.incarnation).await?;
+        let oplog_range = oplog_range.filter(|_| !matches!(stores, Err(StoreError::Damaged { .. })));
+        let mut report = set.live_status.last_report();
+        if let Some(read) = report.received {
+            let arrived = Some(self.peers.sightings().earliest_arrival(read));
+            (report.received, report.source_heard) = (arrived, report.source_heard.min(arrived));
+        }
+        let known = self
+            .agents
+            .known()
+            .agents
+            .get(&report.agent)
+            .map(|known| (known.request.host.clone(), known.request.version.clone()));
+        let (host, version) = known.unwrap_or_default();
+        let mut of_store = self.store.conditions();
+        if of_store.is_empty() && record.phase == Phase::Complete && oplog_range.is_none() {
+            let name = id.deployment();
+            let reason = format!(
+                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data {name}` shows \
+                 what is left, and `headwater deployment resync {name}` begins again"
+            );
+            of_store.push(Condition::problem(BackupState::Damaged, None, reason));
+        }
+        let facts = HealthInputs {
+            now: Instant::now(),
+            now_ms: self.ctx.now_ms(),
+            owned: set.opened,
+            is_complete: record.phase == Phase::Complete,
+            tip: oplog_range.map(|range| range.tip),
+            report: &report,
+            host: &host,
+            of_store,
+            trouble: owned.trouble(),
+            open: alerts::open_conditions(&state, &id.to_string()),
+            behind_s: self.ctx.tuning.thresholds.oplog_behind_s,
+        };
+        let mut conditions = self.standing_conditions(&state, id);
+        if !conditions
+            .iter()
+            .any(|condition| condition.state == BackupState::Stopped)
+        {
+            conditions.extend(facts.conditions());
+        }
+        let working = conditions
+            .iter()
+            .filter(|c| ["backup_problem", "agent_down"].contains(&c.kind.as_str()));
+        let hinders = working.min().map(|condition| condition.reason.clone());
+        let at_once = facts.trouble.as_ref().map(|(_, text)| text.clone());
+        let health = health::of(conditions, facts.is_complete, facts.now_ms);
+        let oplog = match stores {
+            Ok(stores) => stores.oplog.range().map(|(start, tip)| {
+                let (_, bytes) = stores.oplog.slices_between(start, tip);
+                (start, tip, bytes)
+            }),
+            Err(_) => None,
+        };
+        Ok(ReplicaSetStatus {
+            role: sharding::role(&state, id, &report),
+            applied: applied.map(|a| a.ts.into()),
+            lag_seconds: facts.lag_s(),
+            scan: report.scan,
+            problem: record.problem.clone().or(hinders).or(at_once),
+            state: Some(health.state),
+            troubles: health.troubles,
+            agent: (!report.agent.is_empty()).then(|| AgentView {
+                id: report.agent.clone(),
+                host: host.clone(),
+                version,
+                seen_seconds_ago: report.received.map_or(0, |heard| heard.elapsed().as_secs()),
+            }),
+            clocks: report.clocks,
+            unknown_options: set.live_status.unknown_options(),
+            storage: Some(set.storage(&state, oplog, facts.now_ms)),
+            ..self.plain_status(&state, id, &record, oplog_range)
+        })
+    }
+}

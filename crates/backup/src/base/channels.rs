@@ -1,0 +1,46 @@
+//! The ways to notify people. When something is sent is decided in `notifier.rs`.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use headwater_protocol::integrity::AlertView;
+
+/// The kind and the id of a test notification. No alert has them.
+pub const TEST: &str = "test";
+
+/// A way to notify people, such as a chat or a mail server.
+pub trait Channel: Send + Sync {
+    /// The name of the channel for users, without spaces.
+    fn name(&self) -> &'static str;
+    /// Sends the start or the end of an alert. Returns once the receiver has accepted it.
+    fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>>;
+}
+
+/// Why a notification was not sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotifyError {
+    /// The reason, for users: with the cure, and without any secret.
+    pub why: String,
+    /// How long the receiver asks to wait before the next attempt.
+    pub pause: Option<Duration>,
+}
+
+impl From<String> for NotifyError {
+    fn from(why: String) -> Self {
+        NotifyError { why, pause: None }
+    }
+}
+
+/// Every configured channel. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Channels(pub Vec<Arc<dyn Channel>>);
+
+impl fmt::Debug for Channels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.0.iter().map(|channel| channel.name()))
+            .finish()
+    }
+}

@@ -1,0 +1,146 @@
+//! The agents that this node has heard from, and the connection strings that they try for it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_cluster::State;
+use headwater_cluster::alerts::Condition;
+use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
+use headwater_model::DeploymentName;
+use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
+use tokio::time::Instant;
+
+use crate::replica_set::health;
+
+/// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
+const TAKEN_UP_WITHIN_MS: i64 = 3_000;
+
+/// An agent that asked this node for orders.
+#[derive(Clone, Debug)]
+pub struct KnownAgent {
+    /// Its request, which says what it is and where it runs.
+    pub request: OrdersRequest,
+    /// When its last request arrived.
+    pub heard: Instant,
+    /// Since when it cannot find the replica set of a deployment, by this node's clock in milliseconds.
+    pub faults_since: BTreeMap<DeploymentName, i64>,
+}
+
+/// The agents that asked this node for orders.
+#[derive(Debug, Default)]
+pub struct KnownAgents {
+    /// By their ids.
+    pub agents: BTreeMap<String, KnownAgent>,
+    /// The connection strings that they shall try, by the numbers of the trials.
+    pub trials: BTreeMap<u64, SourceTrial>,
+}
+
+impl KnownAgents {
+    /// Records that an agent asked for orders.
+    pub fn record(&mut self, request: OrdersRequest, heard_ms: i64) {
+        let agents = &mut self.agents;
+        let known = agents.get(&request.agent).map(|presence| &presence.faults_since);
+        let since = |name: &DeploymentName| known.and_then(|known| known.get(name)).copied().unwrap_or(heard_ms);
+        let faults_since = request
+            .faults
+            .iter()
+            .map(|fault| (fault.deployment.clone(), since(&fault.deployment)));
+        let presence = KnownAgent {
+            heard: Instant::now(),
+            faults_since: faults_since.collect(),
+            request,
+        };
+        agents.insert(presence.request.agent.clone(), presence);
+        const REMEMBERED: usize = 256;
+        while agents.len() > REMEMBERED {
+            let oldest = agents.values().min_by_key(|p| p.heard).map(|p| p.request.agent.clone());
+            if let Some(oldest) = oldest {
+                agents.remove(&oldest);
+            }
+        }
+    }
+
+    /// The agents that this node has heard from.
+    pub fn contacts(&self) -> BTreeMap<String, AgentContact> {
+        let agents = &self.agents;
+        let heard = |presence: &KnownAgent| AgentContact {
+            silent_ms: presence.heard.elapsed().as_millis() as u64,
+            scope: presence.request.scope.clone(),
+        };
+        agents
+            .iter()
+            .map(|(id, presence)| (id.clone(), heard(presence)))
+            .collect()
+    }
+
+    /// Why agents cannot open a stream, by deployment, as the leader knows it. Deployments that it cannot judge yet are left out.
+    pub fn unopened(
+        &self,
+        state: &State,
+        leads_for: Option<Duration>,
+        now_ms: i64,
+    ) -> BTreeMap<DeploymentName, Vec<Condition>> {
+        let (faults, heard) = (self.deployment_faults(state), self.contacts());
+        let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
+        let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
+        let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
+        let judged = active.filter_map(|(name, deployment)| {
+            if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
+                let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
+                return Some((name, health::of_fault(&known.fault, since_ms).into_iter().collect()));
+            }
+            if state.sets_of(name).next().is_some() {
+                // The owners of its replica sets know whether an agent streams it.
+                return None;
+            }
+            let is_taken_up = state.leases.get(name).is_some_and(|lease| is_heard(&lease.agent));
+            let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
+            match (is_taken_up || is_new, has_led) {
+                (true, _) => Some((name, Vec::new())),
+                (false, true) => Some((name, vec![health::no_agent("", deployment.created_ms)])),
+                (false, false) => None,
+            }
+        });
+        judged.map(|(name, conditions)| (name.clone(), conditions)).collect()
+    }
+
+    fn fault_since(&self, name: &DeploymentName) -> Option<i64> {
+        let agents = &self.agents;
+        let since = agents.values().filter_map(|presence| presence.faults_since.get(name));
+        since.min().copied()
+    }
+
+    /// The faults that keep agents from finding the replica set of a deployment. If another agent has the lease of the
+    /// deployment, a fault is ignored.
+    pub fn deployment_faults(&self, state: &State) -> Vec<DeploymentFault> {
+        let streams =
+            |agent: &str, name: &DeploymentName| state.leases.get(name).is_none_or(|lease| lease.agent == agent);
+        let agents = &self.agents;
+        let faults = agents
+            .values()
+            .flat_map(|p| p.request.faults.iter().map(move |fault| (&p.request.agent, fault)));
+        faults
+            .filter(|(agent, fault)| streams(agent, &fault.deployment))
+            .map(|(_, fault)| fault.clone())
+            .collect()
+    }
+
+    /// Whether an agent runs that may work for a deployment.
+    pub fn has_agent_for(&self, deployment: &DeploymentName) -> bool {
+        let may = |agent: &KnownAgent| agent.request.scope.is_empty() || agent.request.scope.contains(deployment);
+        self.agents.values().any(|agent| is_there(agent) && may(agent))
+    }
+
+    /// The trials for an agent: those of deployments that it streams, and of those that no agent streams.
+    pub fn trials_of(&self, state: &State, agent: &str) -> Vec<SourceTrial> {
+        let is_its = |trial: &&SourceTrial| {
+            let lease = state.leases.get(&trial.deployment);
+            lease.is_none_or(|lease| lease.agent == agent || !self.agents.get(&lease.agent).is_some_and(is_there))
+        };
+        self.trials.values().filter(is_its).cloned().collect()
+    }
+}
+
+fn is_there(agent: &KnownAgent) -> bool {
+    agent.heard.elapsed().as_millis() < u128::from(AGENT_LOST_MS)
+}

@@ -1,0 +1,55 @@
+//! No-op entries that the agent writes to the oplog of a member for a checkpoint of its sharded cluster.
+//!
+//! The clock of a member is not advanced by `$clusterTime`, since that would need the driver's own bookkeeping. If the
+//! entry of a member is earlier than the checkpoint time, the member gets another one once its clock has gone on. That
+//! takes at most a second where clocks agree.
+
+use headwater_cluster::{Command, checkpoints};
+use headwater_model::Ts;
+use headwater_protocol::agent::{NoopEntry, NoopOrder, Refusal};
+
+use crate::base::submit::submit;
+use crate::replica_set::ReplicaSetContext;
+
+impl ReplicaSetContext {
+    /// The order to write a no-op entry, if an open checkpoint needs one.
+    pub(crate) async fn wanted_noop(&self) -> Result<Option<NoopOrder>, Refusal> {
+        let (state, record) = self.record()?;
+        if checkpoints::wanted_noop(&state, &self.id, Ts::ZERO).is_none() {
+            return Ok(None);
+        }
+        let stores = self.stores(record.incarnation).await?;
+        let tip = stores.oplog.tip().await?;
+        let tip = tip.map_or(Ts::ZERO, |tip| tip.after.ts);
+        // Read the state again after the tip, so that the decision is based on a state at least as new as the tip.
+        let (state, _) = self.record()?;
+        let wanted = checkpoints::wanted_noop(&state, &self.id, tip);
+        Ok(wanted.map(|wanted| NoopOrder {
+            checkpoint: wanted.checkpoint,
+            attempt: wanted.attempt,
+            at_least: wanted.at_least,
+        }))
+    }
+
+    /// Takes the agent's report that it has written a no-op entry.
+    pub(crate) async fn noop_written(&self, entry: NoopEntry) -> Result<(), Refusal> {
+        let (state, record) = self.record()?;
+        // With the greatest tip this finds only an entry whose position is not recorded yet.
+        let wanted = checkpoints::wanted_noop(&state, &self.id, Ts::MAX);
+        if wanted.is_none_or(|wanted| wanted.checkpoint != entry.checkpoint || wanted.attempt != entry.attempt) {
+            return Ok(());
+        }
+        let command = Command::ReportNoop {
+            set: self.id.clone(),
+            id: entry.checkpoint,
+            attempt: entry.attempt,
+            epoch: record.epoch,
+            at: entry.at,
+        };
+        // The agent sends its report again, and an error here would interrupt its stream.
+        if let Err(refusal) = submit(&self.ctx.control, command).await {
+            tracing::info!(set = %self.id, "the oplog entry of a checkpoint is refused: {}", refusal.message);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Requests to the actor that owns the head: for an image, a read, or a repair.
+
+use async_trait::async_trait;
+use headwater_cluster::ImageRef;
+use headwater_head::{Head, Repair};
+use headwater_model::Ts;
+use tokio::sync::{OwnedRwLockReadGuard, oneshot};
+
+/// An image that was just written: durable, but not yet named by the control state.
+#[derive(Debug)]
+pub struct WrittenImage {
+    /// The reference to publish in the control state.
+    pub image: ImageRef,
+    /// Bytes that were newly stored for it.
+    pub stored_bytes: u64,
+    /// Keeps the groom from deleting the image as unreferenced. Hold it until the image is published, or will not be.
+    pub unsettled: OwnedRwLockReadGuard<()>,
+}
+
+/// A request for an image.
+pub struct ImageRequest {
+    /// The image must include everything up to this position; it may include more.
+    pub at_least: Ts,
+    /// Where the image is sent.
+    pub answer: oneshot::Sender<WrittenImage>,
+}
+
+/// A read for when the head has reached a position. It must be quick, since no oplog is applied meanwhile.
+pub struct ReadRequest {
+    /// The position.
+    pub at_least: Ts,
+    /// Reads, and sends the result to the task that wants it.
+    pub read: Box<dyn FnOnce(&mut Head) + Send>,
+}
+
+/// The request to let a repair take effect.
+pub struct RepairRequest {
+    /// The corrections.
+    pub repair: Repair,
+    /// One of the differences, for users. `None` if the corrections only bring back what the head has lost.
+    pub example: Option<String>,
+    /// Gets the position of the repair once it is published.
+    pub answer: oneshot::Sender<Ts>,
+}
+
+/// The mailbox of the actor that owns the head. A call waits until that actor runs and has room, so it needs a deadline. A
+/// request is dropped without an answer if the head is opened again.
+#[async_trait]
+pub trait HeadOwner: Send + Sync {
+    /// Delivers a request for an image.
+    async fn write_image(&self, request: ImageRequest);
+    /// Delivers a read.
+    async fn read(&self, request: ReadRequest);
+    /// Delivers a repair.
+    async fn repair(&self, request: RepairRequest);
+}
+
+/// Requests an image, and waits for it. `None`: the owner of the head failed before it could answer.
+pub async fn image_from(head: &dyn HeadOwner, at_least: Ts) -> Option<WrittenImage> {
+    let (answer, written) = oneshot::channel();
+    head.write_image(ImageRequest { at_least, answer }).await;
+    written.await.ok()
+}

@@ -1,0 +1,403 @@
+//! The health of a backup: one state for `headwater status`, the web page, metrics and alerts. Pure; `api/survey.rs`
+//! gathers the facts.
+
+use std::time::Duration;
+
+use headwater_cluster::alerts::Condition;
+use headwater_cluster::times::rfc3339;
+use headwater_model::{BackupState, Optime};
+use headwater_protocol::admin::{Health, TroubleView};
+use headwater_protocol::agent::StreamFault;
+use tokio::time::Instant;
+
+use crate::replica_set::live_status::AgentReport;
+
+/// The silence after which an agent or a source counts as gone; a shorter one is only slow. Another agent takes over
+/// after 4 s, so 30 s mean that none did.
+const SILENT: Duration = Duration::from_secs(30);
+/// Agents find a daemon that was just started within seconds.
+const FOUND_WITHIN: Duration = Duration::from_secs(10);
+/// Silence up to this is the usual pause between two reports, and does not count as lag.
+const REPORTS_WITHIN: Duration = Duration::from_secs(5);
+/// Work that has failed for less than this usually recovers by itself.
+const HINDERED_FOR: Duration = Duration::from_secs(60);
+/// The lag from which a backup counts as behind at the latest, in seconds. A burst of writes at the source is stored within less.
+const BEHIND_S: u64 = 300;
+
+/// What the owner of a replica set knows of its backup. Spans are measured by this node's monotonic clock, so the
+/// clocks of other machines do not matter.
+pub struct HealthInputs<'a> {
+    /// The present time.
+    pub now: Instant,
+    /// The present time by the wall clock, in milliseconds since 1970.
+    pub now_ms: i64,
+    /// When this node became the owner.
+    pub owned: Instant,
+    /// Whether the initial sync is over.
+    pub is_complete: bool,
+    /// The newest stored entry.
+    pub tip: Option<Optime>,
+    /// The last report of an agent.
+    pub report: &'a AgentReport,
+    /// The host of that agent; empty if it is not known.
+    pub host: &'a str,
+    /// The conditions that the store causes.
+    pub of_store: Vec<Condition>,
+    /// Why work fails, and for how long it has.
+    pub trouble: Option<(Duration, String)>,
+    /// The conditions whose alerts are open.
+    pub open: Vec<Condition>,
+    /// The lag from which an alert opens, in seconds.
+    pub behind_s: u64,
+}
+
+impl HealthInputs<'_> {
+    fn ms(&self, since: Instant) -> i64 {
+        self.ago_ms(self.silence(since))
+    }
+
+    fn ago_ms(&self, span: Duration) -> i64 {
+        self.now_ms - i64::try_from(span.as_millis()).unwrap_or(0)
+    }
+
+    fn silence(&self, since: Instant) -> Duration {
+        self.now.saturating_duration_since(since)
+    }
+
+    /// How much older the newest stored entry is than the newest one at the source. It grows while the source is
+    /// silent, because there may be newer entries.
+    pub fn lag_s(&self) -> Option<u64> {
+        let tip_s = self.tip?.ts.seconds();
+        let newest = self.report.source_last.max(self.report.source_newest);
+        match newest.zip(self.report.source_heard) {
+            Some((newest, heard)) => {
+                let silence = self.silence(heard);
+                let unknown = if silence > REPORTS_WITHIN { silence.as_secs() } else { 0 };
+                Some(u64::from(newest.ts.seconds().saturating_sub(tip_s)) + unknown)
+            }
+            // After a restart of this daemon no report has come yet, so only the clocks can show the lag.
+            None if self.silence(self.owned) >= FOUND_WITHIN => {
+                Some(u64::try_from(self.now_ms / 1000 - i64::from(tip_s)).unwrap_or(0))
+            }
+            None => None,
+        }
+    }
+
+    /// What keeps an active backup from being protected, except damage.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let mut found = self.of_store.clone();
+        // Work fails, and the backup falls behind, for the store's reason.
+        let is_store_well = found.is_empty();
+        if let Some((span, text)) = self
+            .trouble
+            .as_ref()
+            .filter(|(span, _)| is_store_well && *span >= HINDERED_FOR)
+        {
+            found.push(Condition::hindered(self.ago_ms(*span), text.clone()));
+        }
+        if self.report.received.is_none() && self.silence(self.owned) < FOUND_WITHIN {
+            // No agent has reported yet whether the conditions that were known before this daemon started still hold.
+            let by_agent = BackupState::SourceRefuses..=BackupState::NoMajority;
+            found.extend(self.open.iter().filter(|open| by_agent.contains(&open.state)).cloned());
+            return found;
+        }
+        found.extend(self.of_source());
+        if let Some(lag) = self
+            .lag_s()
+            .filter(|lag| self.is_complete && *lag >= self.behind_s.min(BEHIND_S))
+        {
+            let tip_ms = self.tip.map_or(0, |tip| i64::from(tip.ts.seconds()) * 1000);
+            let cure = match (is_store_well, &self.report.only_secondary) {
+                (true, Some(member)) => {
+                    format!("the agent reads only {member}; check whether that member lags or is delayed")
+                }
+                (true, None) => "check the load and the network of source, agent and daemon".to_owned(),
+                (false, _) => "the store does not take them".to_owned(),
+            };
+            let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
+            let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
+            found.push(Condition::new(BackupState::Behind, since_ms, reason));
+        }
+        found
+    }
+
+    /// What keeps an agent from reading the source.
+    fn of_source(&self) -> Option<Condition> {
+        let report = self.report;
+        // Before the first report of an agent, the silence counts from the start of this daemon, or from the start of
+        // an alert that is open.
+        let heard = report.received.unwrap_or(self.owned);
+        let longest = report.received.map_or(FOUND_WITHIN, |_| SILENT);
+        if self.silence(heard) >= longest {
+            let known = self.open.iter().find(|open| open.state == BackupState::NoAgent);
+            let known_ms = known
+                .filter(|_| report.received.is_none())
+                .and_then(|known| known.since_ms);
+            return Some(no_agent(self.host, known_ms.unwrap_or(self.ms(heard))));
+        }
+        let fault_ms = report.fault_since.map(|since| self.ms(since));
+        if let Some(condition) = report.fault.as_ref().and_then(|fault| of_fault(fault, fault_ms)) {
+            return Some(condition);
+        }
+        if let Some(heard) = report.source_heard.filter(|heard| self.silence(*heard) >= SILENT) {
+            let reason = "the source does not answer: check that it runs and that the agent can reach it".to_owned();
+            return Some(Condition::new(
+                BackupState::SourceUnreachable,
+                Some(self.ms(heard)),
+                reason,
+            ));
+        }
+        let since_ms = i64::from(report.unconfirmed_since()?) * 1000;
+        let reason = format!(
+            "no majority of the source's members confirms what was written since {}, so it can still be rolled back and is not \
+             backed up: start the members that are down",
+            rfc3339(since_ms)
+        );
+        Some(Condition::new(
+            BackupState::NoMajority,
+            Some(since_ms.min(self.now_ms)),
+            reason,
+        ))
+    }
+}
+
+/// The condition that no agent reports.
+pub fn no_agent(host: &str, since_ms: i64) -> Condition {
+    let since = rfc3339(since_ms);
+    let reason = match host {
+        "" => format!("no agent has reported since {since}: start one with `headwater agent`"),
+        host => format!("the agent on {host} has not reported since {since}: start it, or another one"),
+    };
+    Condition::new(BackupState::NoAgent, Some(since_ms), reason)
+}
+
+/// The condition for a fault that an agent reported. A lost oplog is none, since a new initial sync begins by itself.
+pub(crate) fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Condition> {
+    let state = match fault {
+        StreamFault::OplogLost { .. } => return None,
+        StreamFault::Unreachable { .. } => BackupState::SourceUnreachable,
+        StreamFault::Refused { .. } => BackupState::SourceRefuses,
+    };
+    Some(Condition::new(state, since_ms, fault.to_string()))
+}
+
+/// Makes one state of all conditions: the worst one.
+pub fn of(mut conditions: Vec<Condition>, is_complete: bool, now_ms: i64) -> Health {
+    conditions.sort();
+    conditions.dedup();
+    let well = if is_complete {
+        BackupState::Protected
+    } else {
+        BackupState::Copying
+    };
+    Health {
+        state: conditions.first().map_or(well, |worst| worst.state),
+        troubles: views(conditions, now_ms),
+    }
+}
+
+/// Conditions in the form in which other daemons and users get them.
+pub fn views(conditions: Vec<Condition>, now_ms: i64) -> Vec<TroubleView> {
+    conditions
+        .into_iter()
+        .map(|condition| view(condition, now_ms))
+        .collect()
+}
+
+fn view(condition: Condition, now_ms: i64) -> TroubleView {
+    TroubleView {
+        state: condition.state,
+        kind: condition.kind,
+        since: condition.since_ms.map(rfc3339),
+        lasts_seconds: condition
+            .since_ms
+            .and_then(|since_ms| u64::try_from((now_ms - since_ms) / 1000).ok()),
+        reason: condition.reason,
+    }
+}
+
+/// Clocks that are synchronized differ by less than this.
+const CLOCKS_AGREE_MS: i64 = 5_000;
+
+/// Conditions that another daemon reported.
+pub fn conditions(views: &[TroubleView], now_ms: i64) -> Vec<Condition> {
+    views.iter().map(|view| condition(view, now_ms)).collect()
+}
+
+/// One condition that another daemon reported. If the clocks of the two nodes differ, its duration counts and not its `since`.
+fn condition(view: &TroubleView, now_ms: i64) -> Condition {
+    let reported: Option<jiff::Timestamp> = view.since.as_ref().and_then(|since| since.parse().ok());
+    let lasts_ms = view
+        .lasts_seconds
+        .map(|lasts| i64::try_from(lasts * 1000).unwrap_or(i64::MAX));
+    let since_ms = match (reported.map(jiff::Timestamp::as_millisecond), lasts_ms) {
+        (Some(reported), Some(lasts)) if (now_ms - lasts - reported).abs() > CLOCKS_AGREE_MS => Some(now_ms - lasts),
+        (reported, _) => reported,
+    };
+    Condition {
+        state: view.state,
+        kind: view.kind.clone(),
+        since_ms,
+        reason: view.reason.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Ts;
+
+    use super::*;
+
+    const NOW_MS: i64 = 1_795_400_000_000;
+
+    fn at(ago_s: i64) -> Option<Optime> {
+        Some(Optime::new(Ts::new((NOW_MS / 1000 - ago_s) as u32, 1), 1))
+    }
+
+    fn ago(now: Instant, seconds: u64) -> Instant {
+        now.checked_sub(Duration::from_secs(seconds)).unwrap()
+    }
+
+    /// An agent that reported so many seconds ago, and a source whose newest entry was a second old then.
+    fn report(now: Instant, seconds: u64) -> AgentReport {
+        let newest = at(seconds as i64 + 1);
+        AgentReport {
+            agent: "a".to_owned(),
+            received: Some(ago(now, seconds)),
+            source_last: newest,
+            source_newest: newest,
+            source_heard: Some(ago(now, seconds)),
+            ..AgentReport::default()
+        }
+    }
+
+    fn facts(now: Instant, report: &AgentReport) -> HealthInputs<'_> {
+        HealthInputs {
+            now,
+            now_ms: NOW_MS,
+            owned: ago(now, 3600),
+            is_complete: true,
+            tip: report.source_newest,
+            report,
+            host: "db1",
+            of_store: Vec::new(),
+            trouble: None,
+            open: Vec::new(),
+            behind_s: 300,
+        }
+    }
+
+    fn states(facts: &HealthInputs<'_>) -> Vec<BackupState> {
+        let found = facts.conditions().into_iter();
+        found.map(|condition| condition.state).collect()
+    }
+
+    #[test]
+    fn the_lag_grows_while_the_source_is_unknown() {
+        let now = Instant::now();
+        for (silent_s, lag) in [(0, 0), (5, 0), (82, 82)] {
+            assert_eq!(facts(now, &report(now, silent_s)).lag_s(), Some(lag), "{silent_s}");
+        }
+        let unheard = AgentReport::default();
+        let restarted = |owned_s: u64| HealthInputs {
+            owned: ago(now, owned_s),
+            tip: at(100),
+            ..facts(now, &unheard)
+        };
+        assert_eq!(restarted(1).lag_s(), None);
+        assert_eq!(restarted(10).lag_s(), Some(100));
+        // The clocks of this daemon and of the source do not matter while an agent is heard.
+        let mut ahead = report(now, 0);
+        ahead.source_newest = at(-7200);
+        assert_eq!(facts(now, &ahead).lag_s(), Some(0));
+    }
+
+    #[test]
+    fn a_silent_agent_and_a_silent_source_are_distinguished() {
+        let now = Instant::now();
+        let after = |seconds: u64| states(&facts(now, &report(now, seconds)));
+        assert_eq!(after(29), []);
+        assert_eq!(after(30), [BackupState::NoAgent]);
+        assert_eq!(after(301), [BackupState::NoAgent, BackupState::Behind]);
+        let mut silent = report(now, 0);
+        silent.source_heard = Some(ago(now, 30));
+        assert_eq!(states(&facts(now, &silent)), [BackupState::SourceUnreachable]);
+        silent.fault = Some(StreamFault::Refused {
+            detail: "authentication failed.".to_owned(),
+            cure: "check the password".to_owned(),
+        });
+        let found = facts(now, &silent).conditions();
+        assert_eq!(
+            found[0].reason,
+            "source refuses: authentication failed; check the password"
+        );
+        assert_eq!(found[0].state, BackupState::SourceRefuses);
+    }
+
+    #[test]
+    fn a_restart_of_the_daemon_ends_no_trouble() {
+        let now = Instant::now();
+        let unheard = AgentReport::default();
+        let known = no_agent("", NOW_MS - 600_000);
+        let restarted = |owned_s: u64| HealthInputs {
+            owned: ago(now, owned_s),
+            tip: None,
+            open: vec![known.clone()],
+            ..facts(now, &unheard)
+        };
+        assert_eq!(restarted(1).conditions(), std::slice::from_ref(&known));
+        assert_eq!(restarted(10).conditions()[0].since_ms, known.since_ms);
+        let heard = report(now, 0);
+        let back = HealthInputs {
+            open: vec![known.clone()],
+            ..facts(now, &heard)
+        };
+        assert_eq!(back.conditions(), []);
+    }
+
+    #[test]
+    fn writes_that_no_majority_confirms_count_as_lag() {
+        let now = Instant::now();
+        let mut report = report(now, 0);
+        report.source_last = at(90);
+        let facts = HealthInputs {
+            tip: at(90),
+            ..facts(now, &report)
+        };
+        assert_eq!(states(&facts), [BackupState::NoMajority]);
+        assert_eq!(facts.lag_s(), Some(89));
+    }
+
+    #[test]
+    fn work_that_fails_for_a_minute_and_a_full_store_are_named() {
+        let now = Instant::now();
+        let report = report(now, 0);
+        let failing = |seconds: u64| HealthInputs {
+            trouble: Some((Duration::from_secs(seconds), "snapshot: io error".to_owned())),
+            ..facts(now, &report)
+        };
+        assert_eq!(states(&failing(59)), []);
+        assert_eq!(states(&failing(60)), [BackupState::Behind]);
+        let full = HealthInputs {
+            of_store: vec![Condition::new(BackupState::StoreFull, None, String::new())],
+            ..failing(60)
+        };
+        assert_eq!(states(&full), [BackupState::StoreFull]);
+    }
+
+    #[test]
+    fn the_worst_is_shown_and_all_are_listed() {
+        let new = |state| Condition::new(state, None, String::new());
+        let of = |conditions, is_complete| super::of(conditions, is_complete, NOW_MS);
+        assert_eq!(of(vec![], true).state, BackupState::Protected);
+        assert_eq!(of(vec![], false).state, BackupState::Copying);
+        let health = of(vec![new(BackupState::Behind), new(BackupState::Damaged)], true);
+        assert_eq!((health.state, health.troubles.len()), (BackupState::Damaged, 2));
+        let known = no_agent("db1", NOW_MS - 60_000);
+        let reported = view(known.clone(), NOW_MS);
+        assert_eq!(condition(&reported, NOW_MS + 1000), known);
+        // The clock of this daemon is two hours ahead of that of the daemon that reported the condition.
+        let here_ms = NOW_MS + 7_200_000;
+        assert_eq!(condition(&reported, here_ms).since_ms, Some(here_ms - 60_000));
+    }
+}

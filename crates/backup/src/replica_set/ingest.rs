@@ -1,0 +1,364 @@
+//! Requests of the agent for a replica set: data are checked, made durable, and only then acknowledged.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_block::slice::LeafSlice;
+use headwater_cluster::{Command, HoldCause, Level, ReplicaSet, State};
+use headwater_model::{Incarnation, Optime, Phase};
+use headwater_protocol::admin::ClocksView;
+use headwater_protocol::agent::{
+    Accepted, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind, StreamFault,
+    SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder,
+};
+use headwater_protocol::frame::{Frame, FrameKind};
+use headwater_protocol::slices::{DocumentsHeader, SyncSliceHeader, documents};
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::replica_set::fetches::FetchedDocuments;
+use crate::replica_set::live_status::AgentReport;
+use crate::replica_set::{ReplicaSetContext, Stores};
+
+/// How long a report waits for the control state to take the members of the source.
+const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
+
+impl ReplicaSetContext {
+    /// Answers `open`: what the agent shall send, and from which position on.
+    pub async fn open_stream(&self, request: OpenRequest) -> Result<OpenReply, Refusal> {
+        let (state, record) = self.record()?;
+        if let Some(lease) = self.other_agent(&state, &request.agent) {
+            let message = format!("agent {lease} streams {}; this one is on standby", self.id.deployment());
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        self.live_status.opened(request.shard);
+        let stores = self.stores(record.incarnation).await?;
+        let begun = stores.sync.begun().await?;
+        if record.phase == Phase::Starting && begun.is_some() {
+            // The process that stored the start of the sync ended before it could change the phase, and no agent sends
+            // that again.
+            self.advance(&record, Phase::Transferring).await?;
+        }
+        let sync = match (record.phase, begun) {
+            (Phase::Starting | Phase::Transferring, Some((_, metas))) => Some(SyncOrder {
+                begun: Some(SyncBegun {
+                    collections: metas.iter().map(|m| m.uuid).collect(),
+                    parts: stores.sync.progress().await?,
+                    ended: stores.sync.ended().await?.is_some(),
+                }),
+            }),
+            (Phase::Starting | Phase::Transferring, None) => Some(SyncOrder { begun: None }),
+            _ => None,
+        };
+        // An agent may have begun the oplog and died before it began the sync. The next agent then begins at another
+        // position, so the stored tip does not count.
+        let begun = sync.as_ref().is_none_or(|order| order.begun.is_some());
+        let tail = if begun { stores.oplog.tip().await? } else { None };
+        Ok(OpenReply {
+            incarnation: record.incarnation,
+            sync,
+            tail,
+            level: self.ctx.control.state().level.0,
+        })
+    }
+
+    /// Takes `sync/begin`.
+    pub async fn sync_begin(&self, bytes: Bytes) -> Result<Accepted, Refusal> {
+        let frame = self.opened(FrameKind::SyncBegin, bytes).await?;
+        let header: SyncBeginHeader = frame.header().map_err(Refusal::invalid)?;
+        let (record, stores) = self.current(header.incarnation).await?;
+        self.same_set(&header.replica_set)?;
+        if !matches!(record.phase, Phase::Starting | Phase::Transferring) {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                "the transfer of this initial sync has ended: open the stream again",
+            ));
+        }
+        if let Err(error) = stores.oplog.begin(header.tail_after).await {
+            if stores.oplog.origin().is_none_or(|origin| origin == header.tail_after) {
+                return Err(error.into());
+            }
+            // The oplog was begun at another position: by an agent that died before it began the sync, or by another
+            // agent just now. In the first case no agent can ever continue that oplog, so a new incarnation must begin.
+            if stores.sync.begun().await?.is_none() {
+                tracing::trace!(target: "mark", "sync: only its oplog was begun");
+                self.start_incarnation(record.incarnation).await?;
+            }
+            let message = format!("the initial sync was begun elsewhere: open the stream again ({error})");
+            return Err(Refusal::new(RefusalKind::Stale, message));
+        }
+        stores.sync.begin(frame).await?;
+        self.advance(&record, Phase::Transferring).await?;
+        Ok(Accepted {})
+    }
+
+    /// Takes a sync slice.
+    pub async fn sync_slice(&self, bytes: Bytes) -> Result<Accepted, Refusal> {
+        let (stores, frame) = if FrameKind::SyncLeaves.begins(&bytes) {
+            self.store_leaves(bytes).await?
+        } else {
+            let frame = self.opened(FrameKind::SyncSlice, bytes).await?;
+            (
+                self.transferring(&frame.header().map_err(Refusal::invalid)?).await?,
+                frame,
+            )
+        };
+        stores.sync.put(frame).await?;
+        Ok(Accepted {})
+    }
+
+    /// Verifies the leaves of a slice, makes them durable as blocks, and returns their list. Nothing but that list refers to
+    /// them until the head is built, which is why no groom begins during an initial sync.
+    async fn store_leaves(&self, bytes: Bytes) -> Result<(Stores, Frame), Refusal> {
+        if self.ctx.control.state().level == Level::FIRST {
+            let message = "not every daemon can read a slice of leaves: open the stream again";
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let slice = LeafSlice::open(bytes).map_err(Refusal::invalid)?;
+        let stores = self.transferring(&slice.header).await?;
+        let naming = self.repository.blocks().naming();
+        let verified = self.ctx.host.blocking(move || slice.verify(|raw| naming.id(raw))).await;
+        let verified = verified.map_err(Refusal::invalid)?;
+        self.repository.blocks().put_packed(verified.blocks).await?;
+        Ok((stores, verified.list))
+    }
+
+    /// The stores, provided that this slice is expected now.
+    async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, Refusal> {
+        self.same_set(&header.replica_set)?;
+        let (record, stores) = self.current(header.incarnation).await?;
+        if record.phase != Phase::Transferring {
+            return Err(Refusal::new(
+                RefusalKind::Conflict,
+                "no sync slices are expected now: open the stream again",
+            ));
+        }
+        Ok(stores)
+    }
+
+    /// Takes the end of the scan: from here on the Sync child works.
+    pub async fn sync_end(&self, end: SyncEnd) -> Result<Accepted, Refusal> {
+        let (record, stores) = self.current(end.incarnation).await?;
+        if record.phase > Phase::Transferring {
+            tracing::trace!(target: "mark", "sync: its end arrived again");
+            return Ok(Accepted {});
+        }
+        let stop = stores.sync.end(end).await?.stop;
+        self.transferred(&record, stop).await?;
+        Ok(Accepted {})
+    }
+
+    /// Records in the control state that the end of the scan is durable.
+    pub async fn transferred(&self, record: &ReplicaSet, stop: Optime) -> Result<(), Refusal> {
+        let command = Command::SetSyncStop {
+            set: self.id.clone(),
+            incarnation: record.incarnation,
+            stop,
+        };
+        submit(&self.ctx.control, command).await?;
+        self.advance(record, Phase::Building).await
+    }
+
+    /// Takes an oplog slice.
+    pub async fn oplog_slice(&self, bytes: Bytes) -> Result<OplogAck, Refusal> {
+        let frame = self.opened(FrameKind::OplogSlice, bytes).await?;
+        let header: headwater_protocol::slices::OplogSliceHeader = frame.header().map_err(Refusal::invalid)?;
+        self.same_set(&header.replica_set)?;
+        let (_, stores) = self.current(header.incarnation).await?;
+        tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice arrived");
+        let tip = stores.oplog.append(frame).await?;
+        tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice stored");
+        Ok(OplogAck {
+            tip: tip.after,
+            tip_slice: tip.previous_slice,
+        })
+    }
+
+    /// Checks and opens a frame of documents that the agent has fetched.
+    pub async fn documents(&self, bytes: Bytes) -> Result<FetchedDocuments, Refusal> {
+        let frame = self.opened(FrameKind::Documents, bytes).await?;
+        let header: DocumentsHeader = frame.header().map_err(Refusal::invalid)?;
+        self.same_set(&header.replica_set)?;
+        self.current(header.incarnation).await?;
+        let payload = frame.payload().map_err(Refusal::invalid)?;
+        let found = documents(&payload)
+            .map(|d| d.map(|d| payload.slice_ref(d)))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(Refusal::invalid)?;
+        Ok(FetchedDocuments {
+            request: header.request,
+            more: header.more,
+            collection: header.collection,
+            documents: found,
+            observed: header.observed,
+        })
+    }
+
+    /// Takes a report of the agent, and answers with orders.
+    pub async fn poll(&self, request: PollRequest) -> Result<PollReply, Refusal> {
+        let (state, record) = self.record()?;
+        let active = state.deployments.get(self.id.deployment()).is_some_and(|d| d.active);
+        let overtaken = self.other_agent(&state, &request.agent).is_some();
+        // An agent without the lease may have slept while another one streamed: that it lost its place in the oplog
+        // does not matter.
+        if let Some(StreamFault::OplogLost { detail }) = &request.fault
+            && request.incarnation == record.incarnation
+            && !overtaken
+        {
+            tracing::warn!(set = %self.id, %detail, "the source no longer holds the last stored entry: a new incarnation begins");
+            if record.phase == Phase::Complete
+                && let Some(tip) = self.tip(record.incarnation).await?
+            {
+                let reason = format!(
+                    "the backup cannot continue from its last stored oplog entry, so a new initial sync began: {detail}"
+                );
+                self.place_hold(tip.ts, HoldCause::NewIncarnation, &reason).await?;
+            }
+            self.start_incarnation(record.incarnation).await?;
+        }
+        let reopen = overtaken || !active || request.incarnation != self.record()?.1.incarnation;
+        if overtaken {
+            return Ok(PollReply {
+                reopen,
+                ..PollReply::default()
+            });
+        }
+        let (heard, look) = (
+            Instant::now(),
+            (!reopen).then(|| self.looks.exchange(&request)).flatten(),
+        );
+        let now_ms = self.ctx.host.clock.now_ms();
+        let clocks = request.clock_ms.map(|agent_ms| ClocksView {
+            agent_ahead_seconds: (agent_ms - now_ms) / 1000,
+            source_ahead_seconds: request
+                .source_ahead_ms
+                .map(|ahead_ms| (agent_ms + ahead_ms - now_ms) / 1000),
+        });
+        self.live_status.record_agent_report(AgentReport {
+            agent: request.agent,
+            received: Some(heard),
+            source_heard: heard.checked_sub(Duration::from_millis(request.source_silent_ms)),
+            fault_since: Some(heard),
+            source_last: request.source_last,
+            source_newest: request.source_newest,
+            clocks,
+            scan: request.scan,
+            fault: request.fault,
+            shard: self.live_status.last_report().shard,
+            only_secondary: request.only_secondary,
+        });
+        if reopen {
+            return Ok(PollReply {
+                reopen,
+                ..PollReply::default()
+            });
+        }
+        if state.level >= Level::THIRD && !request.members.is_empty() && request.members != record.members {
+            self.record_members(&record, request.members).await;
+        }
+        if let Some(entry) = request.written_noop {
+            self.noop_written(entry).await?;
+        }
+        if let Some(report) = request.balancer {
+            self.record_balancer_outcome(report).await?;
+        }
+        let (balancer, noop) = (self.balancer_order()?, self.wanted_noop().await?);
+        Ok(PollReply {
+            compare: self.live_status.compare_order.borrow().clone(),
+            look,
+            reopen,
+            fetch: self.live_status.fetches(),
+            balancer,
+            noop,
+        })
+    }
+
+    /// Stores where the source was seen. The backup must go on without a leader, and the next report tries again.
+    async fn record_members(&self, record: &ReplicaSet, members: Vec<String>) {
+        let (set, incarnation) = (self.id.clone(), record.incarnation);
+        let command = Command::RecordMembers {
+            set,
+            incarnation,
+            members,
+        };
+        if let Ok(Err(refusal)) = tokio::time::timeout(MEMBERS_WITHIN, submit(&self.ctx.control, command)).await {
+            tracing::debug!(set = %self.id, "the members of the source were not recorded: {}", refusal.message);
+        }
+    }
+
+    /// The agent that has the lease, if it is another one.
+    fn other_agent(&self, state: &State, agent: &str) -> Option<String> {
+        let lease = state.leases.get(self.id.deployment())?;
+        (lease.agent != agent).then(|| lease.agent.clone())
+    }
+
+    /// Begins a new incarnation. The snapshots of the old one stay.
+    pub async fn start_incarnation(&self, expected: Incarnation) -> Result<(), Refusal> {
+        let command = Command::StartIncarnation {
+            set: self.id.clone(),
+            expected,
+        };
+        submit(&self.ctx.control, command).await.map(|_| ())
+    }
+
+    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), Refusal> {
+        let command = Command::SetPhase {
+            set: self.id.clone(),
+            incarnation: record.incarnation,
+            epoch: record.epoch,
+            phase,
+        };
+        submit(&self.ctx.control, command).await?;
+        tracing::info!(set = %self.id, "initial sync: {}", phase.text());
+        Ok(())
+    }
+
+    fn same_set(&self, named: &headwater_model::ReplicaSetId) -> Result<(), Refusal> {
+        if *named == self.id {
+            return Ok(());
+        }
+        let message = format!("the frame is for {named}, not for {}", self.id);
+        Err(Refusal::new(RefusalKind::Invalid, message))
+    }
+
+    /// The record and the stores, provided that the caller works in the current incarnation.
+    async fn current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), Refusal> {
+        let (state, record) = self.record()?;
+        if !state.deployments.get(self.id.deployment()).is_some_and(|d| d.active) {
+            return Err(Refusal::new(RefusalKind::Stale, "this deployment is stopped"));
+        }
+        if record.incarnation != incarnation {
+            let message = format!(
+                "incarnation {incarnation} has ended, {} is current: open the stream again",
+                record.incarnation
+            );
+            return Err(Refusal::new(RefusalKind::Stale, message));
+        }
+        let stores = self.stores(incarnation).await?;
+        Ok((record, stores))
+    }
+
+    /// Opens a frame and validates every document in it, on a blocking thread. Malformed or malicious bytes get no
+    /// further than this.
+    async fn opened(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, Refusal> {
+        let walked = move || {
+            let frame = Frame::open(kind, bytes).map_err(Refusal::invalid)?;
+            let payload = frame.payload().map_err(Refusal::invalid)?;
+            for document in documents(&payload) {
+                let document = document.map_err(Refusal::invalid)?;
+                headwater_oplog::validate::document(document).map_err(Refusal::invalid)?;
+            }
+            Ok(frame)
+        };
+        self.ctx.host.blocking(walked).await
+    }
+
+    /// The newest stored entry of an incarnation.
+    pub async fn tip(&self, incarnation: Incarnation) -> Result<Option<Optime>, Refusal> {
+        let stores = self.stores(incarnation).await?;
+        Ok(stores.oplog.tip().await?.map(|tip| tip.after))
+    }
+}
+
+#[cfg(test)]
+pub mod tests;

@@ -1,0 +1,271 @@
+//! The live status of a replica set, in memory only: what its actors publish for status pages and for the agent.
+//! Losing it costs a repeated request, never data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_model::{Epoch, Optime, limits};
+use headwater_protocol::admin::ClocksView;
+use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamFault};
+use headwater_protocol::comparison::CompareOrder;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The last report of an agent about a replica set.
+#[derive(Clone, Debug, Default)]
+pub struct AgentReport {
+    /// The agent's name.
+    pub agent: String,
+    /// When the report came; `None` before the first one.
+    pub received: Option<Instant>,
+    /// The newest entry at the source that a majority of its members has.
+    pub source_last: Option<Optime>,
+    /// The newest entry at the source, whether or not a majority has it.
+    pub source_newest: Option<Optime>,
+    /// When the source last answered the agent.
+    pub source_heard: Option<Instant>,
+    /// How the clocks of the source and the agent differ from this node's.
+    pub clocks: Option<ClocksView>,
+    /// The progress of the scan.
+    pub scan: Option<ScanProgress>,
+    /// What keeps the agent from streaming.
+    pub fault: Option<StreamFault>,
+    /// Since when this fault has lasted.
+    pub fault_since: Option<Instant>,
+    /// The name of the shard that the source says it is.
+    pub shard: Option<String>,
+    /// The address of the secondary, if the agent reads only that server.
+    pub only_secondary: Option<String>,
+}
+
+/// How far the majority may lag behind the primary before this is reported, in seconds: an idle primary writes an entry
+/// every 10 s, so shorter gaps are normal.
+const UNCONFIRMED_SECONDS: u32 = 15;
+
+/// An agent that reported within this time counts as streaming.
+const STREAMS_WITHIN: Duration = Duration::from_secs(5);
+
+impl AgentReport {
+    /// Whether an agent reads the source without a fault.
+    pub fn is_streamed(&self) -> bool {
+        self.fault.is_none() && self.received.is_some_and(|heard| heard.elapsed() < STREAMS_WITHIN)
+    }
+
+    /// Since when no majority of the source's members has confirmed new writes, in seconds since 1970.
+    pub fn unconfirmed_since(&self) -> Option<u32> {
+        let (newest, last) = (self.source_newest?.ts.seconds(), self.source_last?.ts.seconds());
+        (newest.saturating_sub(last) >= UNCONFIRMED_SECONDS).then_some(last)
+    }
+}
+
+/// How long an unknown field of `collMod` is reported: until the daily comparison has copied the options from the source.
+const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
+
+#[derive(Debug, Default)]
+struct Inner {
+    report: AgentReport,
+    applied: Option<Optime>,
+    memtable_bytes: usize,
+    /// Since when changes have met no document, and the text that says so.
+    missing: Option<(Instant, String)>,
+    /// When changes last met no document.
+    missing_ms: i64,
+    fetches: Vec<FetchRequest>,
+    next_request: u64,
+    groom_decision: String,
+    /// Unknown fields of `collMod`, each with the time when it was last met.
+    unknown_options: BTreeMap<String, Instant>,
+}
+
+/// The live status that the ingest of a replica set, its children and its status pages share.
+#[derive(Debug, Default)]
+pub struct LiveStatus {
+    inner: Mutex<Inner>,
+    /// The open order to the agent for a comparison with the source.
+    pub compare_order: watch::Sender<Option<CompareOrder>>,
+}
+
+impl LiveStatus {
+    /// Makes a status whose request numbers begin with the epoch, so that an agent's late answer to a former owner
+    /// matches no request of this one.
+    pub fn of(epoch: Epoch) -> LiveStatus {
+        let board = LiveStatus::default();
+        board.lock().next_request = epoch.0 << 32;
+        board
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock()
+    }
+
+    /// Records a report of an agent. If the agent does not know the state of the source, the last known one is kept.
+    pub fn record_agent_report(&self, mut report: AgentReport) {
+        let mut inner = self.lock();
+        let known = &inner.report;
+        if report.source_last.is_none() && report.source_newest.is_none() {
+            (report.source_last, report.source_newest) = (known.source_last, known.source_newest);
+            report.source_heard = known.source_heard;
+        }
+        let is_same = |a: &StreamFault, b: &StreamFault| std::mem::discriminant(a) == std::mem::discriminant(b);
+        if let (Some(fault), Some(former)) = (&report.fault, &known.fault)
+            && is_same(fault, former)
+        {
+            report.fault_since = known.fault_since;
+        }
+        inner.report = report;
+    }
+
+    /// Forgets the last report, and how far the head was: another incarnation begins.
+    pub fn forget_incarnation(&self) {
+        let mut inner = self.lock();
+        (inner.report, inner.applied) = (AgentReport::default(), None);
+    }
+
+    /// Records which shard the source says it is.
+    pub fn opened(&self, shard: Option<String>) {
+        self.lock().report.shard = shard;
+    }
+
+    /// The last report of an agent.
+    pub fn last_report(&self) -> AgentReport {
+        self.lock().report.clone()
+    }
+
+    /// Records a field of a `collMod` that the head ignored.
+    pub fn record_unknown_option(&self, name: &str) {
+        let known = &mut self.lock().unknown_options;
+        known.retain(|_, met| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        if known.len() < limits::UNKNOWN_OPTIONS_MAX {
+            // The name becomes a part of an alert's id, so its length is limited.
+            known.insert(format!("{name:.64}"), Instant::now());
+        }
+    }
+
+    /// The fields of `collMod` that the head ignored lately.
+    pub fn unknown_options(&self) -> Vec<String> {
+        let known = &self.lock().unknown_options;
+        let recent = known.iter().filter(|(_, met)| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        recent.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Records how far the head is.
+    pub fn set_applied(&self, applied: Optime) {
+        self.lock().applied = Some(applied);
+    }
+
+    /// How far the head is.
+    pub fn applied(&self) -> Option<Optime> {
+        self.lock().applied
+    }
+
+    /// Records how many bytes of changes the head holds in memory.
+    pub fn set_memtable_bytes(&self, bytes: usize) {
+        self.lock().memtable_bytes = bytes;
+    }
+
+    /// How many bytes of changes the head holds in memory.
+    pub fn memtable_bytes(&self) -> usize {
+        self.lock().memtable_bytes
+    }
+
+    /// Records the trouble that changes met no document.
+    pub fn set_missing(&self, text: String, now_ms: i64) {
+        let mut inner = self.lock();
+        let since = inner.missing.take().map_or_else(Instant::now, |(since, _)| since);
+        (inner.missing, inner.missing_ms) = (Some((since, text)), now_ms);
+    }
+
+    /// Ends that trouble, unless it came again after this time.
+    pub fn clear_missing(&self, until_ms: i64) {
+        let mut inner = self.lock();
+        if inner.missing_ms <= until_ms {
+            inner.missing = None;
+        }
+    }
+
+    /// That trouble, and since when it lasts.
+    pub fn missing(&self) -> Option<(Instant, String)> {
+        self.lock().missing.clone()
+    }
+
+    /// Records the decision about the next groom, with its reason.
+    pub fn set_groom_decision(&self, decision: String) {
+        self.lock().groom_decision = decision;
+    }
+
+    /// The decision about the next groom, with its reason.
+    pub fn groom_decision(&self) -> String {
+        self.lock().groom_decision.clone()
+    }
+
+    /// The number for a new request to the agent.
+    pub fn next_request(&self) -> u64 {
+        let mut inner = self.lock();
+        inner.next_request += 1;
+        inner.next_request
+    }
+
+    /// Publishes the requests for documents that the agent shall answer next.
+    pub fn set_fetches(&self, fetches: Vec<FetchRequest>) {
+        self.lock().fetches = fetches;
+    }
+
+    /// Those requests.
+    pub fn fetches(&self) -> Vec<FetchRequest> {
+        self.lock().fetches.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Ts;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_that_lost_the_source_takes_nothing_back() {
+        let board = LiveStatus::default();
+        let at = |n| Optime::new(Ts::new(n, 1), 1);
+        let began = Instant::now();
+        let after = |seconds: u64| Some(began + Duration::from_secs(seconds));
+        let report = |seconds: u64, newest: Option<Optime>, fault: Option<StreamFault>| AgentReport {
+            received: after(seconds),
+            source_newest: newest,
+            source_heard: after(seconds),
+            fault,
+            fault_since: after(seconds),
+            ..AgentReport::default()
+        };
+        let unreachable = |detail: &str| {
+            let detail = detail.to_owned();
+            Some(StreamFault::Unreachable { detail })
+        };
+        board.record_agent_report(report(1, Some(at(7)), None));
+        board.record_agent_report(report(2, None, unreachable("connection refused")));
+        board.record_agent_report(report(3, None, unreachable("timeout")));
+        let known = board.last_report();
+        assert_eq!((known.source_newest, known.source_heard), (Some(at(7)), after(1)));
+        assert_eq!((known.received, known.fault_since), (after(3), after(2)));
+        board.record_agent_report(report(4, Some(at(9)), None));
+        assert_eq!(board.last_report().source_heard, after(4));
+    }
+
+    /// An agent sends an answer again until a node accepts it, and by then another node may be the owner.
+    #[test]
+    fn an_answer_to_a_former_owner_is_none_for_its_successor() {
+        let (former, present) = (LiveStatus::of(Epoch(5)), LiveStatus::of(Epoch(6)));
+        assert_ne!(former.next_request(), present.next_request());
+    }
+
+    #[test]
+    fn a_comparison_ends_only_the_trouble_from_before_its_start() {
+        let board = LiveStatus::default();
+        board.set_missing("first".to_owned(), 10);
+        board.set_missing("second".to_owned(), 30);
+        board.clear_missing(20);
+        assert!(board.missing().unwrap().1.contains("second"));
+        board.clear_missing(40);
+        assert_eq!(board.missing(), None);
+    }
+}

@@ -1,0 +1,225 @@
+//! One replica set on a node: what its ingest and its children share.
+
+mod balancer;
+pub mod blocks;
+pub mod catch_up;
+mod checkpoint_noops;
+pub mod comparison;
+pub mod fetches;
+pub mod head_requests;
+pub mod health;
+pub mod holds;
+pub(crate) mod ingest;
+pub mod live_status;
+mod looks;
+pub mod lost_blocks;
+pub mod scratch;
+pub mod standing;
+mod storage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::{ImageRef, ReplicaSet, State};
+use headwater_model::{Epoch, Incarnation, ReplicaSetId};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::objects::{Objects, StoreError};
+use headwater_store::oplog_store::OplogStore;
+use headwater_store::pack::PackSettings;
+use headwater_store::repository::Repository;
+use headwater_store::sync_store::SyncStore;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::base::context::NodeContext;
+use crate::base::encryption::{self, Purpose};
+use crate::base::work::{Gauge, Progress};
+use crate::replica_set::live_status::LiveStatus;
+use crate::replica_set::looks::Looks;
+
+/// The stores of one incarnation.
+#[derive(Clone)]
+pub struct Stores {
+    /// The incarnation.
+    pub incarnation: Incarnation,
+    /// The oplog slices, as the agent sent them.
+    pub oplog: Arc<OplogStore>,
+    /// The slices of the initial sync, as the agent sent them.
+    pub sync: Arc<SyncStore>,
+}
+
+/// One replica set on this node.
+///
+/// A value lives for one epoch, and nothing that was begun under one epoch goes on under the next. If the cluster names
+/// this node as the owner but the store refuses its epoch, the node ends itself.
+pub struct ReplicaSetContext {
+    /// Its name.
+    pub id: ReplicaSetId,
+    /// The parts of the node that every replica set needs.
+    pub ctx: NodeContext,
+    /// Blocks and images, and access to the stores of every incarnation.
+    pub repository: Repository,
+    /// The live status, in memory only.
+    pub live_status: LiveStatus,
+    /// The questions about the position of the source.
+    looks: Looks,
+    /// Keeps the groom from deleting images that are not published yet. Locked for reading from the writing of an image's
+    /// manifest until the control state names the image; locked for writing while unreferenced images are removed.
+    pub images: Arc<tokio::sync::RwLock<()>>,
+    /// Locked by the task that has the head. While it is locked, blocks that only the head refers to are in use,
+    /// although no image names them.
+    pub head: Arc<Mutex<()>>,
+    /// When this process wrote which image.
+    written_images: parking_lot::Mutex<BTreeMap<(Incarnation, String), Instant>>,
+    /// The epoch under which this node owns the replica set; `None` if it only reads.
+    epoch: Option<Epoch>,
+    stores: Mutex<Option<Stores>>,
+    /// See [`ReplicaSetContext::cursors`].
+    own_cursors: MemoryObjects,
+    /// When this node became the owner.
+    pub opened: Instant,
+}
+
+/// A command whose outcome is not known is applied within this time or never.
+const COMMANDS_ARRIVE_WITHIN: Duration = Duration::from_secs(60);
+
+impl ReplicaSetContext {
+    /// Opens the repository for writing under `epoch`. The store refuses writers with a lower epoch from then on.
+    pub async fn open(ctx: NodeContext, id: ReplicaSetId, epoch: Epoch) -> Result<Arc<ReplicaSetContext>, StoreError> {
+        let state = ctx.control.state();
+        let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
+        let condemned = condemned.unwrap_or_default();
+        let objects = encryption::objects_of(&ctx, id.deployment(), Purpose::Write).await?;
+        let settings = PackSettings {
+            cache_bytes: ctx.tuning.block_cache_bytes,
+            ..PackSettings::default()
+        };
+        let repository = Repository::open_without(objects, &ctx.host, &id, epoch, &condemned, settings).await?;
+        let integrity = state.integrity_of(&id);
+        for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
+            if damage.kind.is_of_blocks() {
+                repository.blocks().load_lost_blocks(object).await?;
+            }
+        }
+        Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, Some(epoch))))
+    }
+
+    /// Opens the repository for reading, as it is now, whichever node owns it.
+    pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
+        let objects = encryption::objects_of(&ctx, id.deployment(), Purpose::Read).await?;
+        let key = (
+            id.clone(),
+            encryption::key_of(&ctx, id.deployment()).map(|wrapped| wrapped.key),
+        );
+        let repository = ctx
+            .readers
+            .get_or(&ctx.host, key, || Repository::open_to_read(objects, &ctx.host, &id));
+        Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, None)))
+    }
+
+    fn with(ctx: NodeContext, id: ReplicaSetId, repository: Repository, epoch: Option<Epoch>) -> ReplicaSetContext {
+        ReplicaSetContext {
+            id,
+            ctx,
+            repository,
+            live_status: epoch.map_or_else(LiveStatus::default, LiveStatus::of),
+            looks: epoch.map_or_else(Looks::default, Looks::of),
+            images: Arc::default(),
+            head: Arc::default(),
+            written_images: parking_lot::Mutex::default(),
+            epoch,
+            stores: Mutex::new(None),
+            own_cursors: MemoryObjects::new(),
+            opened: Instant::now(),
+        }
+    }
+
+    /// The control state, and the record of this replica set in it. Refused once this node no longer owns the replica
+    /// set under the epoch with which this value was opened.
+    pub fn record(&self) -> Result<(Arc<State>, ReplicaSet), Refusal> {
+        let state = self.ctx.control.state();
+        let record = state.replica_sets.get(&self.id).cloned();
+        let record = record.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("{} is not known", self.id)))?;
+        match self.epoch {
+            Some(epoch) if epoch != record.epoch || record.node != self.ctx.node => {
+                let message = format!(
+                    "{} was given to node {} at epoch {}",
+                    self.id, record.node, record.epoch
+                );
+                Err(Refusal::new(RefusalKind::Unavailable, message))
+            }
+            _ => Ok((state, record)),
+        }
+    }
+
+    /// Where the cursors of restores are kept. A reader keeps its own in memory: those in the store belong to the owner.
+    pub fn cursors(&self) -> &dyn Objects {
+        match self.epoch {
+            Some(_) => self.repository.objects(),
+            None => &self.own_cursors,
+        }
+    }
+
+    /// A gauge by the blocks that were made durable and read.
+    pub fn block_gauge(&self) -> Gauge {
+        let blocks = self.repository.blocks().clone();
+        Box::new(move || {
+            let stats = blocks.stats();
+            Progress {
+                achieved: stats.blocks_written,
+                activity: Some(stats.blocks_read + stats.packs),
+            }
+        })
+    }
+
+    /// Records that an image is about to be written.
+    pub fn image_started(&self, incarnation: Incarnation, name: &str) {
+        let mut written = self.written_images.lock();
+        written.insert((incarnation, name.to_owned()), Instant::now());
+    }
+
+    /// Forgets an image after the control state has answered the command that publishes it: no such command is on its
+    /// way any more.
+    pub fn image_published(&self, image: &ImageRef) {
+        let mut written = self.written_images.lock();
+        written.remove(&(image.incarnation, image.name.clone()));
+    }
+
+    /// Images that were written in the last minute. The command that publishes them may still be applied although its
+    /// sender stopped waiting, so garbage collection must spare them.
+    pub fn recent_images(&self) -> BTreeSet<(Incarnation, String)> {
+        let mut written = self.written_images.lock();
+        written.retain(|_, when| when.elapsed() < COMMANDS_ARRIVE_WITHIN);
+        written.keys().cloned().collect()
+    }
+
+    /// The oplog of an incarnation for a reader, also if its end is damaged.
+    pub async fn oplog_to_read(&self, incarnation: Incarnation) -> Result<Arc<OplogStore>, StoreError> {
+        match self.stores(incarnation).await {
+            Err(StoreError::Damaged { .. }) => self.repository.oplog(incarnation).await.map(Arc::new),
+            stores => Ok(stores?.oplog),
+        }
+    }
+
+    /// The stores of an incarnation; those of the current one are opened once. It fails if the oplog cannot be continued.
+    pub async fn stores(&self, incarnation: Incarnation) -> Result<Stores, StoreError> {
+        let mut cached = self.stores.lock().await;
+        if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
+            return Ok(stores.clone());
+        }
+        let oplog = self.repository.oplog(incarnation).await?;
+        oplog.require_whole_end()?;
+        let opened = Stores {
+            incarnation,
+            oplog: Arc::new(oplog),
+            sync: Arc::new(self.repository.sync(incarnation).await?),
+        };
+        let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);
+        if newer {
+            *cached = Some(opened.clone());
+        }
+        Ok(opened)
+    }
+}

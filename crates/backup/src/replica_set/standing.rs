@@ -1,0 +1,29 @@
+//! How far the backup of a replica set is.
+
+use headwater_model::Optime;
+use headwater_protocol::agent::Refusal;
+use serde::{Deserialize, Serialize};
+
+use crate::replica_set::ReplicaSetContext;
+
+/// The progress of the backup of a replica set.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct BackupPosition {
+    /// The last stored oplog entry of the current incarnation.
+    pub tip: Option<Optime>,
+    /// Whether an agent reads the source right now.
+    pub is_streamed: bool,
+}
+
+impl ReplicaSetContext {
+    /// How far the backup is, and whether it goes on.
+    pub async fn standing(&self) -> Result<BackupPosition, Refusal> {
+        let (_, record) = self.record()?;
+        let stores = self.stores(record.incarnation).await?;
+        let tail = stores.oplog.tip().await?;
+        Ok(BackupPosition {
+            tip: tail.map(|tail| tail.after),
+            is_streamed: self.live_status.last_report().is_streamed(),
+        })
+    }
+}

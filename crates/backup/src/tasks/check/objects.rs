@@ -1,0 +1,229 @@
+//! Reads stored objects completely: packs in the order of their names, the oplog from end to end.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headwater_cluster::integrity::{CheckKind, DamageKind};
+use headwater_cluster::retention;
+use headwater_cluster::scrub::{self, ScrubStep};
+use headwater_model::Incarnation;
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::Walked;
+use tokio::time::Instant;
+
+use super::finding::Finding;
+use super::run::Run;
+use crate::base::work::Fault;
+
+impl Run {
+    /// Reads packs: all of them, or those of today's scrub.
+    pub async fn packs(&mut self) -> Result<(), Fault> {
+        let is_scrub = self.kind == CheckKind::Scrub;
+        let store = self.set.repository.blocks().clone();
+        let listed = store.packs().await?;
+        let all: u64 = listed.iter().map(|pack| pack.size).sum();
+        let mut budget = u64::MAX;
+        if is_scrub {
+            let state = self.state()?;
+            let known = state
+                .integrity_of(&self.set.id)
+                .and_then(|known| known.scrub_cycle.clone());
+            let now_ms = self.set.ctx.host.clock.now_ms();
+            budget = match scrub::due(known.as_ref(), all, self.set.ctx.tuning.scrub_schedule, now_ms) {
+                ScrubStep::Read { bytes } => bytes,
+                ScrubStep::Begin | ScrubStep::Wait { .. } | ScrubStep::Off => 0,
+            };
+            self.cursor.packs_after = known.as_ref().map_or_else(String::new, |cycle| cycle.after.clone());
+            self.cycle = known;
+        }
+        let left = listed.into_iter().filter(|pack| pack.key > self.cursor.packs_after);
+        let left: Vec<_> = left.collect();
+        let expected: u64 = left.iter().map(|pack| pack.size).sum::<u64>().min(budget);
+        if !self.cursor.packs_done {
+            self.standing.counts.objects_total = self.standing.counts.objects + left.len() as u64;
+            self.standing.counts.bytes_total = self.standing.counts.bytes + expected;
+        }
+        let (began, mut read) = (Instant::now(), 0_u64);
+        let mut whole = true;
+        for pack in left {
+            if read >= budget {
+                whole = false;
+                break;
+            }
+            self.pack(&pack.key).await?;
+            read += pack.size;
+            self.cursor.packs_after = pack.key.clone();
+            if let Some(cycle) = &mut self.cycle {
+                cycle.after = pack.key;
+                cycle.bytes += pack.size;
+            }
+            self.report_progress().await?;
+            if is_scrub {
+                self.throttle(began, read).await;
+            }
+        }
+        if let Some(cycle) = &mut self.cycle {
+            cycle.whole |= whole;
+        }
+        self.cursor.packs_done = true;
+        Ok(())
+    }
+
+    /// Limits the speed of the scrub, so that daily work is not slowed down.
+    async fn throttle(&self, began: Instant, read: u64) {
+        let rate = self.set.ctx.tuning.check_bytes_per_second.max(1);
+        let due = Duration::from_secs_f64(read as f64 / rate as f64);
+        tokio::time::sleep_until(began + due).await;
+    }
+
+    async fn pack(&mut self, key: &str) -> Result<(), Fault> {
+        let store = self.set.repository.blocks().clone();
+        let Some(verdict) = store.verify_pack(key).await? else {
+            // A groom has removed the pack meanwhile. If anything still needs it, the check of the images says so.
+            return Ok(());
+        };
+        self.standing.counts.objects += 1;
+        self.standing.counts.bytes += verdict.bytes;
+        if verdict.is_sound() {
+            return self.sound(key).await;
+        }
+        let wanted = store.blocks_in(key);
+        if wanted.is_empty() && self.cursor.found.contains(key) {
+            // The index of the pack is unreadable. The check of the images has already reported which blocks are lost,
+            // and what needs them.
+            return Ok(());
+        }
+        let finding = match verdict.fault {
+            Some(detail) => Finding {
+                kind: DamageKind::PackIndex,
+                lost: wanted,
+                ..Finding::blocks(key, &detail)
+            },
+            None => {
+                let lost: BTreeSet<_> = verdict.bad.iter().filter(|id| wanted.contains(id)).copied().collect();
+                let first = verdict.bad.first().map_or_else(String::new, ToString::to_string);
+                let detail = format!(
+                    "{} of its blocks do not match their ids, block {first} first",
+                    verdict.bad.len()
+                );
+                Finding {
+                    lost,
+                    ..Finding::blocks(key, &detail)
+                }
+            }
+        };
+        self.find(finding).await
+    }
+
+    /// Checks the oplog of every incarnation; with `read`, every byte of it.
+    pub async fn oplog(&mut self, read: bool) -> Result<(), Fault> {
+        let (state, record) = self.set.record()?;
+        let kept = |incarnation: &Incarnation| !retention::is_expired(&state, &self.set.id, *incarnation);
+        let incarnations: Vec<_> = (1..=record.incarnation.0).map(Incarnation).filter(kept).collect();
+        for incarnation in incarnations {
+            let store = match self.set.oplog_to_read(incarnation).await {
+                Ok(oplog) => oplog,
+                Err(StoreError::Damaged { key, detail }) => {
+                    self.broken(incarnation, key, detail, None).await?;
+                    continue;
+                }
+                Err(other) => return Err(other.into()),
+            };
+            if store.range().is_none() {
+                continue;
+            }
+            match store.check_structure().await {
+                Ok((objects, faults)) => {
+                    self.standing.counts.objects_total += objects;
+                    for fault in faults {
+                        self.walked(incarnation, fault).await?;
+                    }
+                }
+                // If a single slice is damaged, the walk below finds out which one.
+                Err(StoreError::Damaged { key, detail }) if !read || key.contains("/manifest/") => {
+                    self.broken(incarnation, key, detail, None).await?;
+                }
+                Err(StoreError::Damaged { .. }) => {}
+                Err(other) => return Err(other.into()),
+            }
+            if read {
+                self.walk(incarnation, &store).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn walk(
+        &mut self,
+        incarnation: Incarnation,
+        store: &std::sync::Arc<headwater_store::oplog_store::OplogStore>,
+    ) -> Result<(), Fault> {
+        let read_before = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
+        let read_before = read_before.filter(|(of, _)| *of == incarnation).map(|(_, at)| at);
+        let from = self.cursor.oplog.get(&incarnation.0).copied().or(read_before);
+        if self
+            .cycle
+            .as_ref()
+            .is_some_and(|cycle| cycle.oplog.is_some_and(|(of, _)| of > incarnation))
+        {
+            // An ended incarnation was read when it was the current one.
+            return Ok(());
+        }
+        let mut walk = store.walk(from)?;
+        let (began, mut bytes) = (Instant::now(), 0);
+        while let Some(walked) = walk.next().await? {
+            if let Walked::Sound { bytes: slice, .. } = &walked {
+                bytes += slice;
+            }
+            self.walked(incarnation, walked).await?;
+            self.cursor.oplog.insert(incarnation.0, walk.position());
+            if let Some(cycle) = &mut self.cycle {
+                cycle.oplog = Some((incarnation, walk.position()));
+                self.throttle(began, bytes).await;
+            }
+            self.report_progress().await?;
+        }
+        Ok(())
+    }
+
+    async fn walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), Fault> {
+        match walked {
+            Walked::Sound {
+                key, entries, bytes, ..
+            } => {
+                let counts = &mut self.standing.counts;
+                counts.entries += entries;
+                counts.bytes += bytes;
+                counts.bytes_total = counts.bytes_total.max(counts.bytes);
+                counts.objects = (counts.objects + 1).min(counts.objects_total.max(counts.objects + 1));
+                counts.objects_total = counts.objects_total.max(counts.objects);
+                self.sound(&key).await
+            }
+            Walked::Broken {
+                key,
+                after,
+                until,
+                detail,
+            } => self.broken(incarnation, key, detail, Some((after, until))).await,
+        }
+    }
+
+    async fn broken(
+        &mut self,
+        incarnation: Incarnation,
+        object: String,
+        detail: String,
+        range: Option<(headwater_model::Optime, headwater_model::Optime)>,
+    ) -> Result<(), Fault> {
+        self.find(Finding {
+            object,
+            kind: DamageKind::Oplog,
+            detail,
+            lost: BTreeSet::new(),
+            oplog: range.map(|(after, until)| (incarnation, after, until)),
+            needed: None,
+            is_needless: false,
+        })
+        .await
+    }
+}

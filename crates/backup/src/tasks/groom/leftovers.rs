@@ -1,0 +1,123 @@
+//! Removes image manifests that the control state does not name, and sync slices of syncs that are over.
+//!
+//! Manifests are compared under a lock that every writer of an image holds until the control state names its image.
+//! Images that this process wrote within the last minute, and whose outcome it does not know, are left alone: the
+//! command that publishes them may still arrive. Such a command may also wait in a leader's log while there is no
+//! majority, and be committed in the end. Therefore nothing is deleted before a later command was committed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_cluster::{Command, State, retention};
+use headwater_model::{Incarnation, Phase, ReplicaSetId};
+
+use crate::base::submit::submit;
+use crate::base::work::Fault;
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::blocks::epoch_of;
+
+/// An image, by its incarnation and name.
+pub type ImageName = (Incarnation, String);
+
+/// The images that may be removed: listed, not known to the control state, and not about to be published. An image that
+/// a former owner wrote is never about to be published, since a command with its epoch is refused.
+pub fn plan(
+    listed: &BTreeSet<ImageName>,
+    known: &BTreeSet<ImageName>,
+    on_their_way: &BTreeSet<ImageName>,
+) -> Vec<ImageName> {
+    let wanted = |image: &&ImageName| !known.contains(*image) && !on_their_way.contains(*image);
+    listed.iter().filter(wanted).cloned().collect()
+}
+
+/// The images that the control state names: those of snapshots, the recovery image, and those that running restores need.
+pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
+    let snapshots = state.snapshots_of(set);
+    let snapshots = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    let recovery_image = state
+        .replica_sets
+        .get(set)
+        .and_then(|record| record.recovery_image.as_ref());
+    snapshots
+        .chain(recovery_image)
+        .chain(retention::used(state, set))
+        .map(|image| (image.incarnation, image.name.clone()))
+        .collect()
+}
+
+/// The stored images that this owner may remove. Images with a later epoch belong to a successor, even if this process
+/// has not heard of it yet.
+pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, Fault> {
+    let (_, record) = set.record()?;
+    let mut listed = BTreeSet::new();
+    for incarnation in (1..=record.incarnation.0).map(Incarnation) {
+        let names = set.repository.images(incarnation).list().await?;
+        let ours = names
+            .into_iter()
+            .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= record.epoch));
+        listed.extend(ours.map(|name| (incarnation, name)));
+    }
+    Ok(listed)
+}
+
+/// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
+pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarnation>) -> Result<(), Fault> {
+    {
+        // No image is between its writing and its publishing while this lock is held, so an image is either known by
+        // now or not needed.
+        let _gate = set.images.write().await;
+        // The order matters: list first, then read the control state. Otherwise an image that is published in between
+        // would look unreferenced.
+        let listed = listed(set).await?;
+        let on_their_way = set.recent_images();
+        let left_over = || -> Result<Vec<ImageName>, Fault> {
+            let (state, _) = set.record()?;
+            Ok(plan(&listed, &known(&state, &set.id), &on_their_way))
+        };
+        if !left_over()?.is_empty() {
+            wait_for_raft_commit(set).await?;
+            for (incarnation, name) in left_over()? {
+                set.repository.images(incarnation).delete(&name).await?;
+            }
+        }
+    }
+    let (_, record) = set.record()?;
+    for incarnation in (1..record.incarnation.0).map(Incarnation) {
+        if !emptied.contains(&incarnation) {
+            set.repository.sync_without_scan(incarnation).remove_all().await?;
+            emptied.insert(incarnation);
+        }
+    }
+    if record.phase == Phase::Complete {
+        set.stores(record.incarnation).await?.sync.remove_all().await?;
+    }
+    Ok(())
+}
+
+/// Commits an empty command. A command that publishes an image may wait in a log for as long as there is no majority,
+/// and be committed at last. Once a later command is committed, the earlier one is applied here, too, or never will be.
+async fn wait_for_raft_commit(set: &ReplicaSetContext) -> Result<(), Fault> {
+    let (_, record) = set.record()?;
+    let nothing = Command::PacksRemoved {
+        set: set.id.clone(),
+        epoch: record.epoch,
+        packs: Vec::new(),
+    };
+    submit(&set.ctx.control, nothing).await?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(positions: &[u64]) -> BTreeSet<ImageName> {
+        positions.iter().map(|at| (Incarnation(1), at.to_string())).collect()
+    }
+
+    #[test]
+    fn an_image_that_is_not_known_goes_unless_it_may_still_become_known() {
+        let removed = plan(&set(&[1, 2, 3]), &set(&[1, 9]), &set(&[2]));
+        assert_eq!(removed, [(Incarnation(1), "3".to_owned())]);
+    }
+}

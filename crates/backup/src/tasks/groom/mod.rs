@@ -1,0 +1,174 @@
+//! The Groom child: removes what nothing refers to any more. Unreferenced image manifests and sync slices go in every round
+//! ([`leftovers`]). Packs of blocks go when it is worth the work ([`when`]), after their live blocks were counted ([`packs`]).
+//!
+//! It can be interrupted anywhere: unfinished work is in the control state, or is found again.
+
+mod leftovers;
+mod packs;
+pub mod when;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_cluster::grooms::{Asked, PACKS_PER_COMMAND};
+use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
+use headwater_model::{Incarnation, Phase};
+use headwater_store::pack::groom::Thresholds;
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::head_requests::HeadOwner;
+use when::{Decision, GroomInputs};
+
+/// The work of the Groom child.
+pub struct GroomWork {
+    set: Arc<ReplicaSetContext>,
+    head: Arc<dyn HeadOwner>,
+    next: Instant,
+    /// The ended incarnations whose sync slices are gone.
+    emptied: BTreeSet<Incarnation>,
+}
+
+impl GroomWork {
+    /// Begins without memory. `is_retry`: the former work failed, so a round is due at once.
+    pub fn new(set: Arc<ReplicaSetContext>, head: Arc<dyn HeadOwner>, is_retry: bool) -> Self {
+        let next = Instant::now() + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
+        GroomWork {
+            set,
+            head,
+            next,
+            emptied: BTreeSet::new(),
+        }
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.set.ctx.host.clock.now_ms()
+    }
+
+    /// Deletes condemned packs that are still there: a former owner, or this child before it was interrupted, did not get to it.
+    async fn remove_condemned(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+        let Some(grooming) = state.grooms.get(&self.set.id) else {
+            return Ok(());
+        };
+        let condemned: Vec<String> = grooming.condemned.iter().cloned().collect();
+        for packs in condemned.chunks(PACKS_PER_COMMAND) {
+            remove_known(&self.set, record, packs).await?;
+        }
+        Ok(())
+    }
+
+    async fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Result<Decision, Fault> {
+        if record.phase != Phase::Complete {
+            let why = format!(
+                "packs are groomed once the initial sync is complete; it is {}",
+                record.phase.text()
+            );
+            return Ok(Decision::Wait { why });
+        }
+        let (_, packs_bytes) = self.set.repository.blocks().stored_size().await?;
+        Ok(when::decide(
+            &self.set.ctx.tuning.groom,
+            &GroomInputs {
+                asked: asked.is_some(),
+                last: state
+                    .grooms
+                    .get(&self.set.id)
+                    .and_then(|grooming| grooming.last.as_ref()),
+                packs_bytes,
+                now_ms: self.now_ms(),
+            },
+        ))
+    }
+
+    async fn run(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), Fault> {
+        tracing::info!(why, "groom begins");
+        let mut report = GroomReport {
+            asked_ms: asked.map(|asked| asked.at_ms),
+            began_ms: self.now_ms(),
+            why,
+            dry_run: asked.is_some_and(|asked| asked.dry_run),
+            ..GroomReport::default()
+        };
+        let thresholds = match asked {
+            Some(_) => Thresholds::all_dead_blocks(),
+            None => self.set.ctx.tuning.groom.thresholds,
+        };
+        let ended = packs::groom(&self.set, &*self.head, record, thresholds, &mut report).await;
+        report.ended_ms = self.now_ms();
+        report.error = match ended {
+            Ok(()) => None,
+            Err(Fault::Fenced(message)) => return Err(Fault::Fenced(message)),
+            Err(Fault::Retry(message) | Fault::Blocked(message)) => Some(message),
+        };
+        tracing::info!(
+            packs = report.packs_removed,
+            before = report.bytes_before,
+            after = report.bytes_after,
+            copied = report.copied_bytes,
+            seconds = (report.ended_ms - report.began_ms) / 1000,
+            error = report.error,
+            "groom ended"
+        );
+        let command = Command::ReportGroom {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            report,
+        };
+        submit(&self.set.ctx.control, command).await?;
+        Ok(())
+    }
+}
+
+/// Deletes packs that the control state lists as condemned, then reports that they are gone.
+pub(super) async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
+    set.repository.blocks().remove_condemned(packs).await?;
+    let removal = Command::PacksRemoved {
+        set: set.id.clone(),
+        epoch: record.epoch,
+        packs: packs.to_vec(),
+    };
+    submit(&set.ctx.control, removal).await?;
+    Ok(())
+}
+
+impl Work for GroomWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let (state, record) = self.set.record()?;
+        let asked = state.grooms.get(&self.set.id).and_then(|grooming| grooming.asked);
+        let now = Instant::now();
+        if now < self.next && asked.is_none_or(|_| record.phase != Phase::Complete) {
+            return Ok(NextStep::After(self.next - now));
+        }
+        self.remove_condemned(&state, &record).await?;
+        leftovers::remove(&self.set, &mut self.emptied).await?;
+        self.next = now + self.set.ctx.tuning.maintenance_interval();
+        match self.decide(&state, &record, asked).await? {
+            Decision::Wait { why } => self.set.live_status.set_groom_decision(why),
+            Decision::Run { why } => {
+                self.set.live_status.set_groom_decision(format!("running now: {why}"));
+                self.run(why, asked, &record).await?;
+                let (state, record) = self.set.record()?;
+                if let Decision::Wait { why } = self.decide(&state, &record, None).await? {
+                    self.set.live_status.set_groom_decision(why);
+                }
+            }
+        }
+        Ok(NextStep::After(self.next.saturating_duration_since(Instant::now())))
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let blocks = self.set.block_gauge();
+        // The head writes blocks too, so only fewer packs show that a groom works.
+        let (set, least) = (self.set.clone(), Cell::new(u64::MAX));
+        Some(Box::new(move || {
+            least.set(least.get().min(set.repository.blocks().stats().packs));
+            Progress {
+                achieved: least.get(),
+                ..blocks()
+            }
+        }))
+    }
+}

@@ -1,0 +1,156 @@
+//! Grooms the packs: counts live blocks, makes a plan, and carries it out in batches. Order of each batch: live blocks
+//! durable elsewhere, packs condemned in the control state, packs deleted.
+//!
+//! Live are all blocks that a stored image refers to, whether the control state names it or not, and all blocks that are
+//! written or asked for since the count began. What a running head has in memory is neither until it is flushed or compacted.
+//! Therefore an image is requested after the count has begun: it includes everything that the head had written before.
+//!
+//! A stopped deployment has no head. The groom then locks the place of the head (`ReplicaSetContext::head`), so that no head is still
+//! being closed, and none is opened meanwhile.
+//!
+//! Condemning always ends with a flush, since an earlier groom that failed may have left live blocks in memory only.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::grooms::PACKS_PER_COMMAND;
+use headwater_cluster::{Command, GroomReport, ReplicaSet};
+use headwater_head::Image;
+use headwater_head::live_blocks::{LiveBlockMarker, visit};
+use headwater_model::{BlockId, Phase, Ts, limits};
+use headwater_store::objects::StoreError;
+use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
+use tokio::sync::OwnedMutexGuard;
+
+use super::leftovers::{known, listed};
+use crate::base::submit::submit;
+use crate::base::work::Fault;
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::blocks::{blocks, manifest};
+use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
+
+/// How long the owner of the head may take to write an image.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// The pause before the head is asked again: its shortest back-off.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+struct Account<'a>(&'a LiveBlockScan);
+
+impl LiveBlockMarker for Account<'_> {
+    fn leaf(&mut self, id: BlockId) -> Result<(), StoreError> {
+        self.0.mark(id)
+    }
+
+    fn node(&mut self, id: BlockId) -> Result<bool, StoreError> {
+        self.0.enter(id)
+    }
+}
+
+/// Grooms the packs, and records in `report` what was found and done, also if it fails. Any error ends the groom: a
+/// block that is not known to be dead stays.
+pub async fn groom(
+    set: &Arc<ReplicaSetContext>,
+    head: &dyn HeadOwner,
+    record: &ReplicaSet,
+    thresholds: Thresholds,
+    report: &mut GroomReport,
+) -> Result<(), Fault> {
+    let store = set.repository.blocks();
+    let live_bytes = store.begin_live_scan();
+    let live_bytes = live_bytes.ok_or_else(|| Fault::Retry("another count of live blocks is running".to_owned()))?;
+    // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
+    if set.record()?.1.phase != Phase::Complete {
+        return Err(Fault::Retry("a new initial sync has begun".to_owned()));
+    }
+    // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
+    let head = image_of_head(set, head).await?;
+    mark(set, &live_bytes).await?;
+    let _no_head = match head {
+        HeadSeen::Image(written) => {
+            // This image is never published.
+            set.image_published(&written.image);
+            None
+        }
+        HeadSeen::None(guard) => Some(guard),
+    };
+    (report.packs, report.bytes_before) = store.stored_size().await?;
+    report.bytes_after = report.bytes_before;
+    let plan = groom::plan(&live_bytes.weigh().await?, thresholds);
+    report.living_bytes = plan.living_bytes;
+    report.dead_bytes = plan.dead_bytes;
+    if report.dry_run {
+        report.packs_removed = plan.packs.len() as u64;
+        report.copied_bytes = plan.copied_bytes;
+        report.bytes_after = report.bytes_before.saturating_sub(plan.freed_bytes);
+        return Ok(());
+    }
+    for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
+        let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
+        let removed = packs.len() as u64;
+        report.copied_bytes += live_bytes.condemn(&batch).await?;
+        let (id, epoch) = (set.id.clone(), record.epoch);
+        let condemn = Command::CondemnPacks {
+            set: id.clone(),
+            epoch,
+            packs: packs.clone(),
+        };
+        submit(&set.ctx.control, condemn).await?;
+        live_bytes.remove(&batch).await?;
+        let removal = Command::PacksRemoved { set: id, epoch, packs };
+        submit(&set.ctx.control, removal).await?;
+        report.packs_removed += removed;
+    }
+    (_, report.bytes_after) = store.stored_size().await?;
+    Ok(())
+}
+
+/// How a groom learns which blocks only the head has.
+enum HeadSeen {
+    /// An image of the head as it is now.
+    Image(WrittenImage),
+    /// There is no head, and none can be opened while this lock is held.
+    None(OwnedMutexGuard<()>),
+}
+
+async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, Fault> {
+    let (state, _) = set.record()?;
+    let deployment = state.deployments.get(set.id.deployment());
+    if !deployment.is_some_and(|deployment| deployment.active) {
+        // The task that had the head may not have noticed yet that the deployment was stopped.
+        let none = set.head.clone().try_lock_owned();
+        return none.map(HeadSeen::None).map_err(|_| {
+            Fault::Retry("the deployment was stopped, and its head is still being closed; groom again later".to_owned())
+        });
+    }
+    let written = async {
+        // A head that has failed is rebuilt, and the next request waits for that.
+        loop {
+            match image_from(head, Ts::ZERO).await {
+                Some(written) => return written,
+                None => tokio::time::sleep(ASK_AGAIN_AFTER).await,
+            }
+        }
+    };
+    match tokio::time::timeout(PATIENCE, written).await {
+        Ok(written) => Ok(HeadSeen::Image(written)),
+        Err(_) => Err(Fault::Retry(
+            "the head did not say what it holds; groom again later".to_owned(),
+        )),
+    }
+}
+
+/// Marks every block that images refer to as live.
+async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &LiveBlockScan) -> Result<(), Fault> {
+    // List the store first, then read the control state. An image that is published in between is then in one of the
+    // two, or younger than the count.
+    let mut images: BTreeSet<_> = listed(set).await?;
+    let (state, _) = set.record()?;
+    images.extend(known(&state, &set.id));
+    let blocks = blocks(set);
+    for (incarnation, name) in images {
+        let image = Image::decode(&manifest(set, incarnation, &name).await?)?;
+        visit(&blocks, &image, &mut Account(live_bytes)).await?;
+    }
+    Ok(())
+}

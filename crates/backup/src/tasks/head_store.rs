@@ -1,0 +1,268 @@
+//! Keeps a head in the store: flushes and compacts it while the oplog is applied, and writes its images.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use headwater_cluster::{ImageRef, Level};
+use headwater_head::loss::{Known, Survey};
+use headwater_head::{
+    CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
+};
+use headwater_host::{Task, TaskEnded};
+use headwater_model::{Incarnation, Optime, Phase};
+use headwater_store::blocks::Blocks;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::base::work::Fault;
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::blocks::{blocks, manifest, name};
+use crate::replica_set::head_requests::WrittenImage;
+
+/// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
+const CAPPED_SLACK_PERCENT: u64 = 50;
+
+/// A head with its background work.
+pub struct HeadStore {
+    set: Arc<ReplicaSetContext>,
+    incarnation: Incarnation,
+    _alive: OwnedMutexGuard<()>,
+    /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes` within
+    /// its budget.
+    pub head: Head,
+    flush: Option<Running<FlushResult>>,
+    compaction: Option<Running<CompactionResult>>,
+    missing: Vec<MissingDocument>,
+    written_at_last_image: u64,
+    /// The position of the last image that was written of this head, published or not.
+    pub last_image_at: Option<Optime>,
+}
+
+type Running<T> = Task<Result<T, HeadError>>;
+
+/// The result of background work that has ended; `None` while it runs.
+fn ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, Fault>> {
+    let result = task.as_mut()?.now_or_never()?;
+    *task = None;
+    Some(settled(result))
+}
+
+async fn awaited<T>(task: &mut Option<Running<T>>) -> Option<Result<T, Fault>> {
+    let result = task.as_mut()?.await;
+    *task = None;
+    Some(settled(result))
+}
+
+fn settled<T>(result: Result<Result<T, HeadError>, TaskEnded>) -> Result<T, Fault> {
+    Ok(result??)
+}
+
+impl HeadStore {
+    /// Takes over a head, once no other task of the replica set has one.
+    pub async fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: Head) -> Self {
+        let alive = set.head.clone().lock_owned().await;
+        let written_at_last_image = set.repository.blocks().stats().stored_bytes_written;
+        HeadStore {
+            set,
+            incarnation,
+            _alive: alive,
+            head,
+            flush: None,
+            compaction: None,
+            missing: Vec::new(),
+            written_at_last_image,
+            last_image_at: None,
+        }
+    }
+
+    /// Opens the head from an image.
+    pub async fn open(set: Arc<ReplicaSetContext>, image: &ImageRef) -> Result<Self, Fault> {
+        let bytes = manifest(&set, image.incarnation, &image.name).await?;
+        let decoded = Image::decode(&bytes)?;
+        let head = Head::open(blocks(&set), decoded).await?;
+        Ok(HeadStore::new(set, image.incarnation, head).await)
+    }
+
+    /// Collects finished background work and starts what is due. Cheap if there is nothing to do.
+    ///
+    /// If the memtable is over twice its budget, this waits for the running flush, and so slows the applying down.
+    pub async fn flush_if_needed(&mut self) -> Result<(), Fault> {
+        let budget = self.set.ctx.tuning.memtable_bytes;
+        let flushed = if self.head.memtable_bytes() > 2 * budget {
+            awaited(&mut self.flush).await
+        } else {
+            ended(&mut self.flush)
+        };
+        if let Some(done) = flushed {
+            self.head.finish_flush(done?);
+        }
+        if let Some(done) = ended(&mut self.compaction) {
+            self.finish_compaction(done?);
+        }
+        if self.flush.is_none()
+            && self.head.memtable_bytes() > budget
+            && let Some(job) = self.head.begin_flush()
+        {
+            self.flush = Some(self.start_flush(job));
+        }
+        if self.compaction.is_none()
+            && self.flush.is_none()
+            && let Some(job) = self.head.plan_compaction().into_iter().next()
+        {
+            self.compaction = Some(self.start_compaction(job));
+        }
+        self.set.live_status.set_memtable_bytes(self.head.memtable_bytes());
+        Ok(())
+    }
+
+    /// Whether a flush or a compaction runs.
+    pub fn is_busy(&self) -> bool {
+        self.flush.is_some() || self.compaction.is_some()
+    }
+
+    fn start_flush(&self, job: FlushJob) -> Running<FlushResult> {
+        tracing::debug!("flush begins");
+        let blocks = blocks(&self.set);
+        self.set.ctx.host.spawn(async move {
+            let done = job.run(blocks).await;
+            tracing::debug!("flush ended");
+            done
+        })
+    }
+
+    fn start_compaction(&self, job: CompactionJob) -> Running<CompactionResult> {
+        tracing::debug!("compaction begins");
+        let blocks = blocks(&self.set);
+        self.set.ctx.host.spawn(async move {
+            let done = job.run(blocks).await;
+            tracing::debug!("compaction ended");
+            done
+        })
+    }
+
+    fn finish_compaction(&mut self, done: CompactionResult) {
+        let missing = self.head.finish_compaction(done);
+        self.missing.extend(missing);
+    }
+
+    /// Waits for the running flush and compaction.
+    async fn wait_for_background_work(&mut self) -> Result<(), Fault> {
+        if let Some(done) = awaited(&mut self.flush).await {
+            self.head.finish_flush(done?);
+        }
+        if let Some(done) = awaited(&mut self.compaction).await {
+            self.finish_compaction(done?);
+        }
+        Ok(())
+    }
+
+    /// The documents that compactions found changed but never scanned, since the last call.
+    pub fn take_missing(&mut self) -> Vec<MissingDocument> {
+        std::mem::take(&mut self.missing)
+    }
+
+    /// Lets a repair take effect. Collections that had lost blocks are compacted if that is cheap: unchanged documents then give
+    /// the same blocks again, which makes earlier images whole too.
+    pub async fn apply_repair(&mut self, repair: &Repair) -> Result<(), Fault> {
+        self.wait_for_background_work().await?;
+        let healed = self.head.remove_replaced(repair).await?;
+        self.head.apply_repair(repair)?;
+        if healed.is_empty() {
+            return Ok(());
+        }
+        self.flush().await?;
+        for job in self.head.plan_compaction() {
+            if healed.contains(&job.collection()) {
+                self.compaction = Some(self.start_compaction(job));
+                self.wait_for_background_work().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Fault> {
+        self.wait_for_background_work().await?;
+        self.flush = self.head.begin_flush().map(|job| self.start_flush(job));
+        self.wait_for_background_work().await
+    }
+
+    /// Compacts every collection to one layer; returns the documents that were changed but never scanned.
+    pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, Fault> {
+        self.flush().await?;
+        for job in self.head.force_compaction() {
+            self.compaction = Some(self.start_compaction(job));
+            self.wait_for_background_work().await?;
+        }
+        Ok(self.take_missing())
+    }
+
+    /// Writes an image of the head as it is: first the blocks, then the manifest. Nothing uses it until a command
+    /// publishes it. If the manifest came first, a crash could leave an image with blocks missing.
+    pub async fn image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
+        self.wait_for_background_work().await?;
+        self.head.trim_capped(CAPPED_SLACK_PERCENT).await?;
+        tracing::debug!("image begins");
+        let (state, record) = self.set.record()?;
+        let epoch = record.epoch;
+        if state.level >= Level::THIRD {
+            self.head.count_for_images().await?;
+        }
+        if let Some(at) = consistent_from {
+            self.head.set_consistent_from(at);
+        }
+        self.last_image_at = Some(self.head.applied());
+        let job = self.head.begin_image(&self.set.id, self.incarnation)?;
+        let (image, flushed) = job.run(blocks(&self.set)).await?;
+        self.head.finish_flush(flushed);
+        self.set.repository.blocks().flush().await?;
+        // Taken before the check for lost blocks: a check that finds damage meanwhile waits for this lock, and then
+        // sees this image.
+        let unsettled = self.set.images.clone().read_owned().await;
+        self.require_intact(&image).await?;
+        let name = name(image.applied, epoch, self.set.ctx.host.entropy.number());
+        let manifest = image.encode()?;
+        self.set.image_started(self.incarnation, &name);
+        let images = self.set.repository.images(self.incarnation);
+        images.put(&name, &manifest).await?;
+        // From now on a command that publishes the image may be on its way.
+        self.set.image_started(self.incarnation, &name);
+        tracing::debug!(name, "image ended");
+        let written = self.set.repository.blocks().stats().stored_bytes_written;
+        let stored = written - std::mem::replace(&mut self.written_at_last_image, written);
+        let reference = ImageRef {
+            name,
+            incarnation: self.incarnation,
+            at: image.applied,
+            replay_from: image.replay_from,
+            documents: image.totals.documents,
+            collections: image.totals.collections,
+            logical_bytes: image.totals.bytes,
+        };
+        Ok(WrittenImage {
+            image: reference,
+            stored_bytes: stored,
+            unsettled,
+        })
+    }
+
+    /// Refuses an image that needs lost blocks. Blocks that were damaged before any image needed them are rebuilt when
+    /// the head starts again from its last image. If that image itself is damaged, the new one is accepted: it is
+    /// recorded as damaged, too.
+    async fn require_intact(&self, image: &Image) -> Result<(), Fault> {
+        let lost = self.set.repository.blocks().lost();
+        let (state, record) = self.set.record()?;
+        if lost.is_empty() || state.damage_of_head(&self.set.id).is_some() {
+            return Ok(());
+        }
+        let known = |id| if lost.contains(&id) { Known::Lost } else { Known::Whole };
+        tracing::trace!(target: "mark", "integrity: an image was checked for lost blocks");
+        match !Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
+            true if record.phase == Phase::Building => Err(Fault::Retry(
+                "blocks of the initial sync are lost; if this error stays, resync this deployment".to_owned(),
+            )),
+            true => Err(Fault::Retry(
+                "blocks that only the head needed are lost; it is rebuilt from its last image".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+}

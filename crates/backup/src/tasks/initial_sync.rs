@@ -1,0 +1,460 @@
+//! The Sync child: builds a head from the sync slices, and verifies that it is complete.
+//!
+//! Each phase ends with a command, and begins from the control state and the stores. After a crash the phase that was
+//! running starts again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use headwater_cluster::Command;
+use headwater_cluster::ReplicaSet;
+use headwater_head::{Head, MissingDocument, Sample};
+use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
+use headwater_protocol::agent::FetchRequest;
+use headwater_store::objects::tidied;
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use crate::replica_set::fetches::{FetchedDocuments, Fetches};
+use crate::replica_set::{ReplicaSetContext, Stores};
+use crate::tasks::head_store::HeadStore;
+use crate::tasks::initial_sync_merge::InitialSyncMerge;
+use crate::tasks::oplog_apply::apply_slice;
+
+/// The work of the Sync child.
+pub struct SyncWork {
+    set: Arc<ReplicaSetContext>,
+    /// When this task took over the initial sync.
+    began: Instant,
+    incarnation: Incarnation,
+    stores: Stores,
+    merge: Option<InitialSyncMerge>,
+    head: Option<HeadStore>,
+    asked: Option<Asked>,
+    fetches: Fetches,
+    /// How often doubtful documents were requested.
+    doubtful_rounds: u32,
+}
+
+/// The state of the requests for missing documents.
+struct Asked {
+    observed: Optime,
+    has_arrived: bool,
+}
+
+impl Asked {
+    const NOTHING_YET: Asked = Asked {
+        observed: Optime::ZERO,
+        has_arrived: false,
+    };
+}
+
+impl SyncWork {
+    /// Begins with the phase that the control state names.
+    pub async fn build(set: Arc<ReplicaSetContext>) -> Result<Self, Fault> {
+        let (_, record) = set.record()?;
+        let stores = set.stores(record.incarnation).await?;
+        let head = match (&record.recovery_image, record.phase) {
+            (Some(image), phase) if phase > Phase::Building && image.incarnation == record.incarnation => {
+                Some(HeadStore::open(set.clone(), image).await?)
+            }
+            _ => None,
+        };
+        if record.phase < Phase::Complete {
+            // Logged after a restart too, because the phase was announced in the log of the former process.
+            tracing::info!("initial sync: {} (resumed)", record.phase.text());
+        }
+        Ok(SyncWork {
+            began: Instant::now(),
+            incarnation: record.incarnation,
+            set,
+            stores,
+            merge: None,
+            head,
+            asked: None,
+            fetches: Fetches::default(),
+            doubtful_rounds: 0,
+        })
+    }
+
+    /// Takes documents that the agent has fetched; see [`Fetches::answer`].
+    pub fn take_fetched(&mut self, fetched: FetchedDocuments) -> bool {
+        let is_taken = self.fetches.answer(fetched);
+        self.set.live_status.set_fetches(self.fetches.open());
+        is_taken
+    }
+
+    /// During the transfer, builds what can be built from the slices that have arrived.
+    async fn build_ahead(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+        // The end of the scan may be durable although its answer never reached the agent, which then does not send it again.
+        if let Some(end) = self.stores.sync.ended().await? {
+            tracing::trace!(target: "mark", "sync: its stored end was not recorded");
+            let moved = self.set.transferred(record, end.stop).await;
+            // Retried even if the command is stale: the supervisor ends this child once it sees why.
+            moved.map_err(|refusal| Fault::Retry(refusal.message))?;
+            return Ok(NextStep::Again);
+        }
+        if let Some(merge) = self.initial_sync().await? {
+            merge.start_runs(false).await?;
+            if merge.is_busy() {
+                return Ok(NextStep::Soon);
+            }
+        }
+        Ok(NextStep::Idle)
+    }
+
+    async fn initial_sync(&mut self) -> Result<Option<&mut InitialSyncMerge>, Fault> {
+        if self.merge.is_none() {
+            self.merge = InitialSyncMerge::open(&self.set, &self.stores.sync).await?;
+        }
+        Ok(self.merge.as_mut())
+    }
+
+    /// Builds the head at the start of the scan from the sync slices.
+    async fn build_head(&mut self, record: &ReplicaSet) -> Result<(), Fault> {
+        let set = self.set.clone();
+        self.stores.sync.reload().await?;
+        let Some(merge) = self.initial_sync().await? else {
+            return Err(Fault::Blocked(
+                "the sync slices are gone; resync this replica set".into(),
+            ));
+        };
+        let head = merge.finish(&set).await?;
+        self.merge = None;
+        self.head = None;
+        self.head = Some(HeadStore::new(set, self.incarnation, head).await);
+        self.publish(record, Phase::ApplyingOplog).await
+    }
+
+    /// Publishes the head as a recovery image, then advances the phase. In the other order, a crash in between would
+    /// leave a phase without its head.
+    async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
+        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let written = head.image(record.consistent_from).await?;
+        let command = Command::PublishRecoveryImage {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            image: written.image.clone(),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        drop(written.unsettled);
+        self.advance(record, phase).await
+    }
+
+    /// Applies the stored oplog up to `until`; returns whether it got there.
+    async fn apply_until(&mut self, until: Optime) -> Result<bool, Fault> {
+        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let mut reader = self.stores.oplog.read(head.head.applied());
+        while head.head.applied() < until {
+            let Some(slice) = reader.next().await? else {
+                // A former owner may have stored slices that this process has not listed yet.
+                if self.stores.oplog.adopt_next().await? {
+                    continue;
+                }
+                return Ok(false);
+            };
+            apply_slice(head, &slice, Some(until))?;
+            head.flush_if_needed().await?;
+            self.set.live_status.set_applied(head.head.applied());
+        }
+        Ok(true)
+    }
+
+    /// Applies the oplog up to the stop optime, compacts every collection to one layer, and requests the documents that
+    /// were changed but never scanned, or whose fields may be out of order.
+    async fn apply_oplog(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+        let stop = record
+            .sync_stop
+            .ok_or_else(|| Fault::Blocked("the stop optime is not known; resync".into()))?;
+        self.head.as_mut().ok_or_else(no_head)?.head.scanned_until(stop);
+        if !self.apply_until(stop).await? {
+            return Ok(NextStep::Soon);
+        }
+        self.require_dropped().await?;
+        self.ask_for_documents().await?;
+        self.advance(record, Phase::FetchingMissing).await?;
+        Ok(NextStep::Again)
+    }
+
+    /// Parts of a collection may be missing if the scan saw it as dropped. So the head must not have it at the stop
+    /// optime either.
+    async fn require_dropped(&self) -> Result<(), Fault> {
+        let head = &self.head.as_ref().ok_or_else(no_head)?.head;
+        let named = self.stores.sync.ended().await?.map(|end| end.dropped);
+        let there = |uuid: &CollectionUuid| head.collection(*uuid).map(|there| there.namespace());
+        match brought_back(&named.unwrap_or_default(), there) {
+            Some(fault) => Err(fault),
+            None => Ok(()),
+        }
+    }
+
+    /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
+    async fn ask_for_documents(&mut self) -> Result<bool, Fault> {
+        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let missing = head.compact_all().await?;
+        let mut doubtful = head.head.take_doubtful();
+        // A copy as of the head's own position needs no replay, however busy its document is. But it may contain a prepared
+        // transaction whose commit entry comes later.
+        let position = head.head.applied();
+        let at = (head.head.source_reads_the_past() && head.head.replay_from() == position).then_some(position);
+        let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
+        if gives_up || head.head.has_unlisted_doubts() {
+            tracing::warn!(
+                "initial sync: some documents changed too often to be read again, and may have their fields in another order \
+                 than at the source; `headwater verify source --full` finds them"
+            );
+        }
+        if gives_up {
+            doubtful.clear();
+        }
+        if !missing.is_empty() {
+            tracing::info!(
+                documents = missing.len(),
+                "asking the source for documents the scan missed"
+            );
+            self.request(&missing, None);
+        }
+        if !doubtful.is_empty() {
+            tracing::info!(
+                documents = doubtful.len(),
+                "reading documents again whose fields may be out of order"
+            );
+            self.doubtful_rounds += 1;
+            self.request(&doubtful, at);
+        }
+        self.asked = Some(Asked::NOTHING_YET);
+        Ok(!missing.is_empty() || !doubtful.is_empty())
+    }
+
+    fn request(&mut self, documents: &[MissingDocument], at: Option<Optime>) {
+        let mut by_collection: BTreeMap<CollectionUuid, Vec<String>> = BTreeMap::new();
+        for m in documents {
+            if let Some(id) = &m.id {
+                by_collection.entry(m.collection).or_default().push(hex::encode(id));
+            }
+        }
+        for (collection, ids) in by_collection {
+            for ids in batches(ids) {
+                let request = self.set.live_status.next_request();
+                self.fetches.request(FetchRequest {
+                    request,
+                    collection,
+                    ids,
+                    at,
+                });
+            }
+        }
+        self.set.live_status.set_fetches(self.fetches.open());
+    }
+
+    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
+        let command = Command::SetPhase {
+            set: self.set.id.clone(),
+            incarnation: self.incarnation,
+            epoch: record.epoch,
+            phase,
+        };
+        submit(&self.set.ctx.control, command).await?;
+        match record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) {
+            Some(image) => tracing::info!(
+                documents = image.documents,
+                bytes = image.logical_bytes,
+                seconds = self.began.elapsed().as_secs(),
+                "initial sync: complete"
+            ),
+            None => tracing::info!("initial sync: {}", phase.text()),
+        }
+        Ok(())
+    }
+
+    /// Waits for the requested documents, puts them into the head, and applies the oplog up to the optime of the last read.
+    async fn fetch_missing(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+        let Some(asked) = self.asked.as_mut() else {
+            // After a restart the head is the recovery image from before the oplog was applied, so apply it again. This leads
+            // back to this phase from any later one, and nothing is validated before the missing documents were fetched.
+            return self.apply_oplog(record).await;
+        };
+        let head = self.head.as_mut().ok_or_else(no_head)?;
+        if !asked.has_arrived {
+            let (arrived, is_all) = self.fetches.take_arrived();
+            for fetched in arrived {
+                asked.observed = asked.observed.max(fetched.observed);
+                for document in fetched.documents {
+                    head.head
+                        .put_document(fetched.collection, document, fetched.observed)
+                        .await?;
+                    head.flush_if_needed().await?;
+                }
+            }
+            if !is_all {
+                return Ok(NextStep::Soon);
+            }
+            asked.has_arrived = true;
+        }
+        let observed = asked.observed;
+        if !self.apply_until(observed).await? {
+            return Ok(NextStep::Soon);
+        }
+        self.advance(record, Phase::Validating).await?;
+        Ok(NextStep::Again)
+    }
+
+    /// Verifies the stored head; only then may the first snapshot exist.
+    async fn validate(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+        // The phase alone says nothing about this head, because the command that sets it may arrive late or twice.
+        let Some(observed) = self
+            .asked
+            .as_ref()
+            .filter(|asked| asked.has_arrived)
+            .map(|asked| asked.observed)
+        else {
+            return self.fetch_missing(record).await;
+        };
+        // An earlier attempt may have recorded a later position.
+        let stop = record.sync_stop.unwrap_or(Optime::ZERO);
+        let from = observed.max(stop).max(record.consistent_from.unwrap_or(Optime::ZERO));
+        if !self.apply_until(from).await? {
+            return Ok(NextStep::Soon);
+        }
+        if self.ask_for_documents().await? {
+            // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
+            self.advance(record, Phase::FetchingMissing).await?;
+            return Ok(NextStep::Again);
+        }
+        validate_head(&self.head.as_ref().ok_or_else(no_head)?.head).await?;
+        let command = Command::SetConsistentFrom {
+            set: self.set.id.clone(),
+            incarnation: self.incarnation,
+            epoch: record.epoch,
+            from,
+        };
+        submit(&self.set.ctx.control, command).await?;
+        let (_, record) = self.set.record()?;
+        self.publish(&record, Phase::Complete).await?;
+        // Never earlier: until the recovery image is published, the slices are the only copy.
+        // In a task, since this actor is stopped as soon as the phase is complete.
+        let sync = self.stores.sync.clone();
+        let removal = async move { tidied("the slices of the initial sync", sync.remove_all().await) };
+        self.set.ctx.host.spawn(removal).await?;
+        Ok(NextStep::Idle)
+    }
+}
+
+fn brought_back<'a>(
+    dropped: &[CollectionUuid],
+    there: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
+) -> Option<Fault> {
+    let mut there = dropped.iter().filter_map(there);
+    let namespace = there.find(|namespace| namespace.is_kept())?;
+    Some(Fault::Blocked(format!(
+        "the scan found {namespace} dropped, but the source's oplog still has it at the end of the scan: a rollback brought it \
+         back, and documents of it are missing. Resync this deployment"
+    )))
+}
+
+/// Splits ids into requests that the agent can send as one command each.
+fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
+    let mut batches: Vec<Vec<String>> = Vec::new();
+    let mut bytes = 0;
+    for id in ids {
+        bytes += id.len();
+        match batches.last_mut() {
+            Some(batch) if batch.len() < limits::FETCH_BATCH && bytes <= limits::FETCH_BATCH_BYTES => batch.push(id),
+            _ => {
+                bytes = id.len();
+                batches.push(vec![id]);
+            }
+        }
+    }
+    batches
+}
+
+/// Validates a head: reads every node above the leaves, requires every leaf to exist, and compares the counts from the
+/// leaves up to the catalog. Of the leaves it reads about [`limits::VALIDATE_READ_BYTES`], which is everything in a
+/// small replica set. Reading all leaves would cost as much as the sync, and later checks do it; each block is named by
+/// the hash of its content, and its pack was synced to disk.
+async fn validate_head(head: &Head) -> Result<(), Fault> {
+    let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
+    let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
+    let audits = stream::iter(head.collections().zip(0..))
+        .map(|(one, offset)| async move { (one, head.audit(one.uuid(), Sample { one_in, offset }).await) });
+    let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
+    while let Some((collection, audited)) = audits.next().await {
+        let audited = audited?;
+        if audited.records != collection.documents() {
+            let namespace = collection.namespace();
+            let (found, counted) = (audited.records, collection.documents());
+            return Err(Fault::Blocked(format!(
+                "{namespace} holds {found} documents where its catalog counts {counted}: resync this deployment"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn no_head() -> Fault {
+    Fault::Retry("the head is not open; it is opened from the last recovery image".into())
+}
+
+impl Work for SyncWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let (_, record) = self.set.record()?;
+        match record.phase {
+            Phase::Building => {
+                self.build_head(&record).await?;
+                Ok(NextStep::Again)
+            }
+            Phase::ApplyingOplog => self.apply_oplog(&record).await,
+            Phase::FetchingMissing => self.fetch_missing(&record).await,
+            Phase::Validating => self.validate(&record).await,
+            Phase::Transferring => self.build_ahead(&record).await,
+            Phase::Starting | Phase::Complete => Ok(NextStep::Idle),
+        }
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let blocks = self.set.block_gauge();
+        // After a restart the same runs are built again, for which no block is read or written.
+        Some(Box::new(move || Progress {
+            activity: None,
+            ..blocks()
+        }))
+    }
+}
+
+impl Drop for SyncWork {
+    fn drop(&mut self) {
+        self.set.live_status.set_fetches(Vec::new());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collection_reported_as_dropped_that_exists_blocks_the_initial_sync() {
+        let (gone, back) = (CollectionUuid([1; 16]), CollectionUuid([2; 16]));
+        for (name, blocks) in [("shop.orders", true), ("shop.system.drop.1i2.orders", false)] {
+            let namespace = Namespace::parse(name).unwrap();
+            let there = |uuid: &CollectionUuid| (*uuid == back).then_some(&namespace);
+            assert!(brought_back(&[gone], there).is_none());
+            let fault = brought_back(&[gone, back], there).map(|fault| fault.to_string());
+            assert_eq!(fault.is_some_and(|fault| fault.contains(name)), blocks, "{name}");
+        }
+    }
+
+    #[test]
+    fn ids_are_asked_for_in_batches_bounded_by_number_and_bytes() {
+        let sizes = |ids: Vec<String>| batches(ids).iter().map(Vec::len).collect::<Vec<_>>();
+        assert_eq!(sizes(vec![]), Vec::<usize>::new());
+        assert_eq!(sizes(vec!["ab".into(); 2500]), [1000, 1000, 500]);
+        let half = "a".repeat(limits::FETCH_BATCH_BYTES / 2);
+        assert_eq!(sizes(vec![half; 5]), [2, 2, 1]);
+        let huge = "a".repeat(2 * limits::FETCH_BATCH_BYTES);
+        assert_eq!(sizes(vec![huge.clone(), "ab".into(), huge]), [1, 1, 1]);
+    }
+}

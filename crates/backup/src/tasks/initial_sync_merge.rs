@@ -1,0 +1,317 @@
+//! Merges the slices of an initial sync into a head. Sorted runs are built from the slices that have arrived while
+//! others still arrive.
+//!
+//! Nothing here is durable. After a crash the same slices give the same runs, whose blocks are in the store already.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::AbortHandle;
+use futures::stream::{FuturesUnordered, StreamExt};
+use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
+use headwater_host::{Host, Task, TaskEnded};
+use headwater_model::{CollectionUuid, limits};
+use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
+use headwater_protocol::slices::SMALL_COLLECTIONS;
+use headwater_store::sync_store::{Arrived, SliceContent, SliceRef, SyncStore};
+
+use crate::base::work::Fault;
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::blocks::blocks;
+
+/// Consecutive slices of one part that become runs together. Groups sort in the order of the runs in their collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    collection: CollectionUuid,
+    part: u32,
+    from: u32,
+    to: u32,
+}
+
+/// How many slices of each part are in groups already.
+type Grouped = BTreeMap<(CollectionUuid, u32), u32>;
+
+/// Forms groups of the slices that have arrived: full ones, and the rest of each part that is done. With `ended` all
+/// parts count as done, even if their collection was dropped during the scan.
+fn groups(arrived: &[Arrived], grouped: &mut Grouped, ended: bool) -> Vec<Group> {
+    let mut groups = Vec::new();
+    for part in arrived {
+        let next = grouped.entry((part.collection, part.part)).or_default();
+        while *next < part.slices {
+            let to = (*next + limits::BUILD_RUN_SLICES).min(part.slices);
+            if to - *next < limits::BUILD_RUN_SLICES && !part.done && !ended {
+                break;
+            }
+            groups.push(Group {
+                collection: part.collection,
+                part: part.part,
+                from: *next,
+                to,
+            });
+            *next = to;
+        }
+    }
+    groups
+}
+
+type Running<T> = FuturesUnordered<Task<Result<T, HeadError>>>;
+
+/// An initial sync on its way into a head.
+pub struct InitialSyncMerge {
+    host: Host,
+    builder: Builder,
+    sync: Arc<SyncStore>,
+    begin: SyncBeginHeader,
+    metas: BTreeMap<CollectionUuid, Arc<CollectionMeta>>,
+    grouped: Grouped,
+    waiting: std::collections::VecDeque<Group>,
+    building: Running<(Group, Vec<SortedRun>)>,
+    runs: BTreeMap<Group, Vec<SortedRun>>,
+    aborts: Vec<AbortHandle>,
+}
+
+impl InitialSyncMerge {
+    /// Opens the sync; `None` before the agent has begun it, and after its slices were removed.
+    pub async fn open(set: &ReplicaSetContext, sync: &Arc<SyncStore>) -> Result<Option<InitialSyncMerge>, Fault> {
+        let Some((begin, metas)) = sync.begun().await? else {
+            return Ok(None);
+        };
+        Ok(Some(InitialSyncMerge {
+            host: set.ctx.host.clone(),
+            builder: Builder::new(blocks(set)),
+            sync: sync.clone(),
+            begin,
+            metas: metas.into_iter().map(|meta| (meta.uuid, Arc::new(meta))).collect(),
+            grouped: Grouped::new(),
+            waiting: std::collections::VecDeque::new(),
+            building: FuturesUnordered::new(),
+            runs: BTreeMap::new(),
+            aborts: Vec::new(),
+        }))
+    }
+
+    /// Starts runs that can be built and collects finished ones. Waits only if the greatest number of runs is being
+    /// built already.
+    pub async fn start_runs(&mut self, ended: bool) -> Result<(), Fault> {
+        self.waiting
+            .extend(groups(&self.sync.arrived(), &mut self.grouped, ended));
+        while let Some(Some(run)) = self.building.next().now_or_never() {
+            self.store_run(run)?;
+        }
+        while let Some(group) = self.waiting.pop_front() {
+            if self.building.len() >= limits::BUILD_RUNS_AT_ONCE
+                && let Some(run) = self.building.next().await
+            {
+                self.store_run(run)?;
+            }
+            self.start(group);
+        }
+        Ok(())
+    }
+
+    /// Whether runs are being built.
+    pub fn is_busy(&self) -> bool {
+        !self.building.is_empty()
+    }
+
+    fn start(&mut self, group: Group) {
+        // The start of the sync lists all collections that are copied. Slices of any other are ignored.
+        let Some(meta) = self.metas.get(&group.collection).cloned() else {
+            return;
+        };
+        let (builder, sync) = (self.builder.clone(), self.sync.clone());
+        let run = async move { Ok((group, runs_of(group, &meta, &sync, &builder).await?)) };
+        let task = self.host.spawn(run);
+        self.aborts.push(task.abort_handle());
+        self.building.push(task);
+    }
+
+    fn store_run(&mut self, run: Result<Result<(Group, Vec<SortedRun>), HeadError>, TaskEnded>) -> Result<(), Fault> {
+        let (group, run) = run??;
+        self.runs.insert(group, run);
+        Ok(())
+    }
+
+    /// Called when every slice has arrived: finishes the runs, merges those of each collection, and returns the head at
+    /// the start of the scan.
+    pub async fn finish(&mut self, set: &ReplicaSetContext) -> Result<Head, Fault> {
+        self.start_runs(true).await?;
+        while let Some(run) = self.building.next().await {
+            self.store_run(run)?;
+        }
+        let begin_at = Begin {
+            tail_after: self.begin.tail_after,
+            begin_applying: self.begin.begin_applying,
+        };
+        let mut head = Head::new(blocks(set), &self.begin.server_version, begin_at)?;
+        let mut runs: BTreeMap<CollectionUuid, Vec<SortedRun>> = BTreeMap::new();
+        for (group, run) in std::mem::take(&mut self.runs) {
+            runs.entry(group.collection).or_default().extend(run);
+        }
+        runs.extend(self.small_collections().await?);
+        let mut merging: Running<(Arc<CollectionMeta>, Built)> = FuturesUnordered::new();
+        for meta in self.metas.values() {
+            let (meta, builder) = (meta.clone(), self.builder.clone());
+            let runs = runs.remove(&meta.uuid).unwrap_or_default();
+            // There is nothing to merge then, so a task would only cost time.
+            if runs.len() <= 1 {
+                head.add_collection(&meta, builder.merge(runs).await?);
+                continue;
+            }
+            if merging.len() >= limits::BUILD_RUNS_AT_ONCE
+                && let Some(built) = merging.next().await
+            {
+                let (meta, built) = built??;
+                head.add_collection(&meta, built);
+            }
+            let merge = self.host.spawn(async move { Ok((meta, builder.merge(runs).await?)) });
+            self.aborts.push(merge.abort_handle());
+            merging.push(merge);
+        }
+        while let Some(built) = merging.next().await {
+            let (meta, built) = built??;
+            head.add_collection(&meta, built);
+        }
+        Ok(head)
+    }
+
+    /// The runs of the collections that came whole in common slices. They replace any others.
+    async fn small_collections(&self) -> Result<BTreeMap<CollectionUuid, Vec<SortedRun>>, Fault> {
+        let end = self.sync.ended().await?;
+        let end = end.ok_or_else(|| Fault::Blocked("the end of the scan is gone; resync this replica set".into()))?;
+        let mut runs = BTreeMap::new();
+        for number in 0..end.small_slices {
+            let slice = SliceRef {
+                collection: SMALL_COLLECTIONS,
+                part: 0,
+                number,
+            };
+            let SliceContent::Leaves(collections) = self.sync.read(&slice).await? else {
+                return Err(Fault::Blocked(
+                    "a slice of small collections has no leaves; resync this replica set".into(),
+                ));
+            };
+            for (uuid, leaves) in collections {
+                if let Some(meta) = self.metas.get(&uuid) {
+                    runs.insert(uuid, self.builder.adopt(meta, &leaves).await?);
+                }
+            }
+        }
+        Ok(runs)
+    }
+}
+
+impl Drop for InitialSyncMerge {
+    fn drop(&mut self) {
+        self.aborts.iter().for_each(AbortHandle::abort);
+    }
+}
+
+/// The runs of a group, in the order of its slices. These have both forms if the agent was upgraded between them.
+async fn runs_of(
+    group: Group,
+    meta: &CollectionMeta,
+    sync: &SyncStore,
+    builder: &Builder,
+) -> Result<Vec<SortedRun>, HeadError> {
+    let (mut runs, mut plain, mut leaves) = (Vec::new(), Vec::new(), Vec::new());
+    let Group { collection, part, .. } = group;
+    for number in group.from..group.to {
+        match sync
+            .read(&SliceRef {
+                collection,
+                part,
+                number,
+            })
+            .await?
+        {
+            SliceContent::Documents(payload) => {
+                runs.extend(builder.adopt(meta, &std::mem::take(&mut leaves)).await?);
+                plain.push(SlicePayload { number, payload });
+            }
+            SliceContent::Leaves(more) => {
+                runs.push(builder.run(meta, &std::mem::take(&mut plain)).await?);
+                leaves.extend(more.into_iter().flat_map(|(_, leaves)| leaves));
+            }
+        }
+    }
+    runs.push(builder.run(meta, &plain).await?);
+    runs.extend(builder.adopt(meta, &leaves).await?);
+    Ok(runs)
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::agent::SyncEnd;
+    use headwater_protocol::slices::SyncSliceHeader;
+
+    use super::*;
+    use crate::replica_set::ingest::tests::{COLLECTION, at, begin, header, leaves, raise_level, registered, slice};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn of_two_copies_of_a_small_collection_only_that_of_the_ending_agent_counts() {
+        for (count, small_slices, documents) in [(5, 0, 1), (5, 1, 5), (0, 1, 0)] {
+            let set = registered().await;
+            raise_level(&set).await;
+            set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
+            let small = SyncSliceHeader {
+                collection: SMALL_COLLECTIONS,
+                count,
+                last: false,
+                ..header(&set)
+            };
+            let incarnation = small.incarnation;
+            set.sync_slice(leaves(small)).await.unwrap();
+            set.sync_slice(slice(&set)).await.unwrap();
+            set.sync_end(SyncEnd {
+                incarnation,
+                stop: at(9),
+                dropped: Vec::new(),
+                small_slices,
+            })
+            .await
+            .unwrap();
+            let sync = set.stores(incarnation).await.unwrap().sync;
+            let head = InitialSyncMerge::open(&set, &sync)
+                .await
+                .unwrap()
+                .unwrap()
+                .finish(&set)
+                .await
+                .unwrap();
+            assert_eq!(head.collection(COLLECTION).unwrap().documents(), documents);
+        }
+    }
+
+    fn arrived(part: u32, slices: u32, done: bool) -> Arrived {
+        Arrived {
+            collection: CollectionUuid([7; 16]),
+            part,
+            slices,
+            done,
+        }
+    }
+
+    fn spans(groups: &[Group]) -> Vec<(u32, u32, u32)> {
+        groups.iter().map(|g| (g.part, g.from, g.to)).collect()
+    }
+
+    #[test]
+    fn groups_close_when_full_or_when_their_part_is_done() {
+        const FULL: u32 = limits::BUILD_RUN_SLICES;
+        let mut grouped = Grouped::new();
+        assert_eq!(spans(&groups(&[arrived(0, FULL - 1, false)], &mut grouped, false)), []);
+        let more = [arrived(0, 2 * FULL + 1, false), arrived(1, 1, true)];
+        assert_eq!(
+            spans(&groups(&more, &mut grouped, false)),
+            [(0, 0, FULL), (0, FULL, 2 * FULL), (1, 0, 1)]
+        );
+        assert_eq!(
+            spans(&groups(&more, &mut grouped, false)),
+            [],
+            "nothing is grouped twice"
+        );
+        assert_eq!(spans(&groups(&more, &mut grouped, true)), [(0, 2 * FULL, 2 * FULL + 1)]);
+    }
+}

@@ -1,0 +1,495 @@
+//! The OplogApply child: once the initial sync is complete, it owns the head, applies the stored oplog, writes images
+//! on request, and publishes recovery images and repairs.
+//!
+//! A slice is read before the control state. A slice that was there earlier has no entry that must wait for a
+//! checkpoint. A head that applied commits early, for a checkpoint, is ahead of its position. It gives no recovery
+//! image and no other snapshot until the oplog has reached those commits.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
+use headwater_cluster::integrity::{RepairedImage, Soundness};
+use headwater_cluster::{Command, ImageRef, Level};
+use headwater_host::Backoff;
+use headwater_model::{Optime, SnapshotId, Ts};
+use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::slices::documents;
+use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::base::work::{Fault, Gauge, NextStep, Work};
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairRequest};
+use crate::tasks::head_store::HeadStore;
+use crate::tasks::source_watch::SourceWatch;
+use crate::tasks::{ddl_in_progress, snapshot};
+
+/// The most slices that one step applies, so that requests for images never wait long.
+const SLICES_A_STEP: usize = 8;
+
+/// The work of the OplogApply child.
+pub struct OplogApplyWork {
+    set: Arc<ReplicaSetContext>,
+    head: HeadStore,
+    watch: SourceWatch,
+    reader: OplogReader,
+    /// A slice with entries that an open checkpoint does not let through yet.
+    held: Option<OplogSlice>,
+    recovery_image_at: Optime,
+    recovery_image_ms: i64,
+    /// The head has all repairs up to this position, and no later one.
+    has_repairs_until: Optime,
+    oplog: Arc<OplogStore>,
+    /// When to look for slices of a former owner.
+    next_look: Instant,
+    looks: Backoff,
+    /// Whether the former head failed, and this one has not published a recovery image yet.
+    is_retry: bool,
+    /// The requests for images that wait for the head.
+    pub images: Vec<ImageRequest>,
+    /// The read of a comparison. It waits for each answer, so a request replaces the one before.
+    pub read: Option<ReadRequest>,
+    /// The repair of a comparison.
+    pub repair: Option<RepairRequest>,
+}
+
+/// The pause between two looks for slices that a former owner may still store. It doubles while there are none, since each
+/// look is a request to the store.
+const LOOK_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+
+/// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
+async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, Fault> {
+    let (state, _) = set.record()?;
+    let is_usable = |id, image| state.soundness(&set.id, id, image) != Soundness::Unusable;
+    let snapshots = state
+        .snapshots_of(&set.id)
+        .filter_map(|((_, id), snapshot)| Some((id, snapshot.image.as_ref()?)));
+    let usable =
+        snapshots.filter(|(id, image)| image.incarnation == recovery_image.incarnation && is_usable(Some(id), image));
+    let instead = usable.map(|(_, image)| image).max_by_key(|image| image.at);
+    match (HeadStore::open(set.clone(), recovery_image).await, instead) {
+        (Err(fault), Some(image)) if !is_usable(None, recovery_image) => {
+            tracing::warn!(set = %set.id, "the head begins with a snapshot, since its recovery image is damaged: {fault}");
+            HeadStore::open(set.clone(), image).await
+        }
+        (opened, _) => opened,
+    }
+}
+
+impl OplogApplyWork {
+    /// Opens the head from the last recovery image. `is_retry`: the former head failed.
+    pub async fn build(set: Arc<ReplicaSetContext>, is_retry: bool) -> Result<Self, Fault> {
+        let (_, record) = set.record()?;
+        let recovery_image = record
+            .recovery_image
+            .clone()
+            .ok_or_else(|| Fault::Retry("no recovery image yet".into()))?;
+        let stores = set.stores(record.incarnation).await?;
+        let mut head = open_head(&set, &recovery_image).await?;
+        let watch = SourceWatch::new(set.clone(), &mut head.head);
+        let applied = head.head.applied();
+        set.live_status.set_applied(applied);
+        let reader = stores.oplog.read(applied);
+        let recovery_image_ms = set.ctx.host.clock.now_ms();
+        Ok(OplogApplyWork {
+            set,
+            head,
+            watch,
+            reader,
+            held: None,
+            recovery_image_at: recovery_image.at,
+            recovery_image_ms,
+            has_repairs_until: applied,
+            oplog: stores.oplog,
+            next_look: Instant::now(),
+            looks: Backoff::new(LOOK_PAUSE.start, LOOK_PAUSE.end),
+            is_retry,
+            images: Vec::new(),
+            read: None,
+            repair: None,
+        })
+    }
+
+    async fn publish_recovery_image(&mut self) -> Result<(), Fault> {
+        let (_, record) = self.set.record()?;
+        let written = self.head.image(record.consistent_from).await?;
+        let command = Command::PublishRecoveryImage {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            image: written.image.clone(),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        drop(written.unsettled);
+        self.recovery_image_at = self.head.head.applied();
+        (self.recovery_image_ms, self.is_retry) = (self.set.ctx.now_ms(), false);
+        Ok(())
+    }
+
+    /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
+    async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+        let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
+        let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
+        let known = record.head_stop().map(|stop| stop.after);
+        let stop = match &outcome {
+            Err(Fault::Blocked(why)) if known != Some(applied) && state.level >= Level::THIRD => {
+                Some((applied, why.clone()))
+            }
+            // A newer release knows the entry.
+            Ok(()) if known.is_some_and(|after| applied > after) => None,
+            _ => return outcome,
+        };
+        let (set, incarnation, epoch) = (self.set.id.clone(), record.incarnation, record.epoch);
+        let recorded = submit(
+            &self.set.ctx.control,
+            Command::SetHeadStop {
+                set,
+                incarnation,
+                epoch,
+                stop,
+            },
+        )
+        .await;
+        outcome.and(recorded.map(drop).map_err(Fault::from))
+    }
+
+    /// How far an open checkpoint lets the head go.
+    fn bound(&self) -> Result<ApplyLimit, Fault> {
+        let (state, _) = self.set.record()?;
+        Ok(checkpoints::bound(&state, &self.set.id))
+    }
+
+    /// The last position that may be applied; `None` for any.
+    fn limit(&self, bound: &ApplyLimit) -> Option<Ts> {
+        match bound {
+            ApplyLimit::Free => None,
+            ApplyLimit::Here => Some(self.head.head.applied().ts),
+            ApplyLimit::UpTo(at) | ApplyLimit::CheckpointTime(_, _, at) => Some(*at),
+        }
+    }
+
+    /// Writes the image of a checkpoint once the head is exactly there: everything up to the checkpoint time is
+    /// applied, and every transaction that was prepared by then is decided. Otherwise the next step tries again.
+    async fn write_checkpoint_image(
+        &mut self,
+        id: &SnapshotId,
+        attempt: u32,
+        at: Ts,
+    ) -> Result<Option<NextStep>, Fault> {
+        let (state, record) = self.set.record()?;
+        let applied = self.head.head.applied();
+        if applied.ts > at {
+            let why = format!(
+                "the head of {} is at {}, past the checkpoint at {at}",
+                self.set.id, applied.ts
+            );
+            let command = Command::FailCheckpoint {
+                name: self.set.id.deployment().clone(),
+                id: id.clone(),
+                why,
+            };
+            submit(&self.set.ctx.control, command).await?;
+            return Ok(None);
+        }
+        let is_there = applied.ts == at || self.held.as_ref().is_some_and(|slice| slice.header.last.ts > at);
+        if !is_there {
+            return Ok(None);
+        }
+        let Some(commits) = self.decided(at).await? else {
+            return Ok(None);
+        };
+        self.head.head.commit_early(&commits)?;
+        let written = self.head.image(record.consistent_from).await?;
+        let open = checkpoints::open_of(&state, self.set.id.deployment());
+        let members: Vec<&str> = open
+            .iter()
+            .flat_map(|(_, open)| open.members.keys())
+            .map(String::as_str)
+            .collect();
+        let command = Command::ReportCheckpointImage {
+            set: self.set.id.clone(),
+            id: id.clone(),
+            attempt,
+            epoch: record.epoch,
+            image: MemberImage {
+                image: written.image.clone(),
+                stored_bytes: written.stored_bytes,
+                under_way: ddl_in_progress::read(&self.head.head, &members).await?,
+                completed_ms: self.set.ctx.host.clock.now_ms(),
+            },
+        };
+        let known = submit(&self.set.ctx.control, command).await;
+        if known
+            .as_ref()
+            .is_err_and(|refusal| refusal.kind == RefusalKind::Unavailable)
+        {
+            // The command may still be applied, so the image is kept for as long as that can take.
+            return known.map(|_| None).map_err(Fault::from);
+        }
+        self.set.image_published(&written.image);
+        drop(written.unsettled);
+        match known {
+            Ok(_) => Ok(Some(NextStep::Again)),
+            Err(refusal) if refusal.kind == RefusalKind::Stale => Err(Fault::Fenced(refusal.message)),
+            // The checkpoint has failed meanwhile.
+            Err(refusal) => {
+                let why = refusal.message;
+                tracing::info!("an image for checkpoint {id} was not taken: {why}");
+                Ok(None)
+            }
+        }
+    }
+
+    /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
+    async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, Fault> {
+        let blocked = |e: String| Fault::Blocked(e);
+        let mut outlook = self.head.head.outlook(at);
+        let mut ahead = self.oplog.read(self.head.head.applied());
+        while outlook.undecided() > 0 {
+            let Some(slice) = ahead.next().await? else {
+                return Ok(None);
+            };
+            for entry in documents(&slice.payload) {
+                let entry = slice.payload.slice_ref(entry.map_err(|e| blocked(e.to_string()))?);
+                let position = headwater_oplog::entry::position(&entry).map_err(|e| blocked(e.to_string()))?;
+                if position.ts > at {
+                    outlook.observe(&entry).map_err(|e| blocked(e.to_string()))?;
+                }
+            }
+        }
+        Ok(Some(outlook.into_commits()))
+    }
+
+    /// After the initial sync, a change to a document that the head does not have means that something went wrong before.
+    fn report_missing(&mut self) {
+        let missing = self.head.take_missing();
+        if !missing.is_empty() {
+            let text = format!(
+                "{} changes met no document; `headwater verify source --full` repairs the backup",
+                missing.len()
+            );
+            tracing::error!("{text}");
+            self.watch.changed_without_oplog(
+                self.recovery_image_at.ts,
+                &format!("{} changes met no document", missing.len()),
+            );
+            self.set.live_status.set_missing(text, self.set.ctx.host.clock.now_ms());
+        }
+    }
+
+    /// Answers the requests of a comparison with the source, if the head shows what the source shows at its position. It does
+    /// not while a prepared transaction is undecided, which may count from an earlier cluster time than its commit entry's.
+    async fn answer_comparison(&mut self) -> Result<(), Fault> {
+        let head = &mut self.head.head;
+        let (applied, is_asked) = (head.applied(), self.read.is_some() || self.repair.is_some());
+        if !is_asked || head.is_ahead() || head.outlook(applied.ts).undecided() > 0 {
+            return Ok(());
+        }
+        if let Some(request) = self.read.take_if(|request| request.at_least <= applied.ts) {
+            (request.read)(head);
+        }
+        let (state, _) = self.set.record()?;
+        let may_repair = || {
+            matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
+                && self.head.last_image_at < Some(applied)
+                && state.may_repair_at(&self.set.id, applied.ts)
+        };
+        match self
+            .repair
+            .take_if(|_| may_repair())
+            .filter(|request| !request.answer.is_closed())
+        {
+            Some(request) if self.head.head.is_followed_by(&request.repair) => self.repair(request).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets a repair take effect, and publishes the image that preserves it. After a fault the head is opened again, so
+    /// that it never goes on with a repair that the control state lacks.
+    async fn repair(&mut self, request: RepairRequest) -> Result<(), Fault> {
+        let (_, record) = self.set.record()?;
+        self.head.apply_repair(&request.repair).await?;
+        let Some(example) = request.example else {
+            // The head has what the oplog says again, so earlier images can be replayed across this position.
+            self.publish_recovery_image().await?;
+            let _ = request.answer.send(self.recovery_image_at.ts);
+            return Ok(());
+        };
+        let written = self.head.image(record.consistent_from).await?;
+        let now_ms = self.set.ctx.host.clock.now_ms();
+        let command = Command::PublishRepair {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            repaired: RepairedImage {
+                snapshot: snapshot::new_id(&self.set.ctx.host)?,
+                image: written.image.clone(),
+                stored_bytes: written.stored_bytes,
+                completed_ms: now_ms,
+                example,
+            },
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        (self.recovery_image_at, self.recovery_image_ms) = (written.image.at, now_ms);
+        self.has_repairs_until = written.image.at;
+        self.head.take_missing();
+        self.set.live_status.clear_missing(i64::MAX);
+        // The comparison may have stopped waiting.
+        let _ = request.answer.send(written.image.at.ts);
+        Ok(())
+    }
+
+    /// Fails if the head lacks a repair: a command that seemed to have failed was applied after the head was opened again.
+    fn require_repairs(&self) -> Result<(), Fault> {
+        let (state, record) = self.set.record()?;
+        match state.repair_after(&self.set.id, record.incarnation, self.has_repairs_until.ts) {
+            Some(_) => Err(Fault::Retry(
+                "the head is opened again from its repaired image".to_owned(),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// In how many milliseconds a recovery image is due; `None` if there is nothing for one.
+    fn recovery_image_in_ms(&self, is_caught_up: bool) -> Option<i64> {
+        let head = &self.head.head;
+        // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
+        let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
+        let due_ms = self.recovery_image_ms + self.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
+        // The image may be what failed, so the head has recovered only once it has written one.
+        has_news.then(|| {
+            if self.is_retry && is_caught_up {
+                0
+            } else {
+                due_ms - self.set.ctx.now_ms()
+            }
+        })
+    }
+
+    /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.
+    async fn adopt_slices(&mut self, is_waited_for: bool) -> Result<bool, Fault> {
+        let now = Instant::now();
+        if is_waited_for {
+            self.looks.reset();
+            self.next_look = self.next_look.min(now + LOOK_PAUSE.start);
+        }
+        if now < self.next_look {
+            return Ok(false);
+        }
+        let is_found = self.held.is_none() && self.oplog.adopt_next().await?;
+        if is_found {
+            self.looks.reset();
+        }
+        self.next_look = now + self.looks.next_pause();
+        Ok(is_found)
+    }
+}
+
+/// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
+pub fn apply_slice(head: &mut HeadStore, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+    apply_watched(head, slice, until, None)
+}
+
+fn apply_watched(
+    head: &mut HeadStore,
+    slice: &OplogSlice,
+    until: Option<Optime>,
+    mut watch: Option<&mut SourceWatch>,
+) -> Result<(), Fault> {
+    for entry in documents(&slice.payload) {
+        let entry = entry.map_err(|e| Fault::Blocked(e.to_string()))?;
+        let entry = slice.payload.slice_ref(entry);
+        if let Some(until) = until {
+            let at = headwater_oplog::entry::position(&entry).map_err(|e| Fault::Blocked(e.to_string()))?;
+            if at > until {
+                break;
+            }
+        }
+        let before = head.head.applied();
+        head.head.apply(entry.clone())?;
+        if let Some(watch) = watch.as_mut().filter(|_| head.head.applied() > before) {
+            watch.observe(before, &entry, &mut head.head);
+        }
+    }
+    Ok(())
+}
+
+impl Work for OplogApplyWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.require_repairs()?;
+        let mut pace = NextStep::Idle;
+        let mut bound = ApplyLimit::Free;
+        for _ in 0..SLICES_A_STEP {
+            let slice = match self.held.take() {
+                Some(slice) => slice,
+                None => match self.reader.next().await? {
+                    Some(slice) => slice,
+                    None => break,
+                },
+            };
+            // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
+            // here, so a slice from before that has nothing that must wait.
+            bound = self.bound()?;
+            if let Some(limit) = self.limit(&bound) {
+                let until = Some(Optime::new(limit, i64::MAX));
+                self.apply(&slice, until).await?;
+                if slice.header.last.ts > limit {
+                    self.held = Some(slice);
+                    break;
+                }
+            } else {
+                self.apply(&slice, None).await?;
+            }
+            self.head.flush_if_needed().await?;
+            pace = NextStep::Again;
+        }
+        if pace == NextStep::Idle {
+            bound = self.bound()?;
+        }
+        if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
+            pace = self.write_checkpoint_image(&id, attempt, at).await?.unwrap_or(pace);
+        }
+        self.images.retain(|request| !request.answer.is_closed());
+        let is_waited_for = !self.images.is_empty() || !matches!(self.bound()?, ApplyLimit::Free);
+        if pace == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
+            pace = NextStep::Again;
+        }
+        let applied = self.head.head.applied();
+        self.set.live_status.set_applied(applied);
+        self.head.flush_if_needed().await?;
+        self.report_missing();
+        self.watch.report(&mut self.head.head).await;
+        self.answer_comparison().await?;
+        let is_exact = !self.head.head.is_ahead();
+        let ready: Vec<_> = self
+            .images
+            .extract_if(.., |request| is_exact && request.at_least <= applied.ts)
+            .collect();
+        for request in ready {
+            let (_, record) = self.set.record()?;
+            let image = self.head.image(record.consistent_from).await?;
+            // If the receiver has stopped waiting, a groom removes the image.
+            let _ = request.answer.send(image);
+        }
+        if self
+            .recovery_image_in_ms(pace == NextStep::Idle)
+            .is_some_and(|ms| ms <= 0)
+        {
+            self.publish_recovery_image().await?;
+        }
+        let look_in_ms = self.next_look.saturating_duration_since(Instant::now()).as_millis() as i64 + 1;
+        Ok(match pace {
+            NextStep::Idle if self.head.is_busy() => NextStep::Soon,
+            NextStep::Idle => NextStep::after_ms(self.recovery_image_in_ms(true).unwrap_or(i64::MAX).min(look_in_ms)),
+            pace => pace,
+        })
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        Some(self.set.block_gauge())
+    }
+}

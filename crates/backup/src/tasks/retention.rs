@@ -1,0 +1,258 @@
+//! The Retention child: removes what no retention rule protects any more: expired snapshots, oplog before the
+//! point-in-time window, ended incarnations, and archives that no client fetched. It also merges small slices of oplog.
+//!
+//! Write order: command, then deletion. In the other order, an instant would be offered that is gone already.
+//! `headwater_cluster::retention` decides, and decides again when the command is applied.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::command::RestoreProgress;
+use headwater_cluster::levels::Level;
+use headwater_cluster::restores::end_time;
+use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
+use headwater_model::{Incarnation, Optime, SnapshotId};
+use headwater_oplog::touched;
+use headwater_protocol::agent::RefusalKind;
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::{MergeSettings, OplogStore};
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use crate::replica_set::ReplicaSetContext;
+use crate::restores::is_to_archive;
+
+/// How often snapshots are checked for expiry. That takes the control state only, so it is cheap.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// If nothing of an archive was read for this long, its reader is gone.
+const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
+
+/// The work of the Retention child.
+pub struct RetentionWork {
+    set: Arc<ReplicaSetContext>,
+    look: Instant,
+    oplog: Instant,
+    /// How many bytes of each archive were read, and when that number was first seen.
+    archives: BTreeMap<u64, (u64, Instant)>,
+}
+
+impl RetentionWork {
+    /// Begins without memory. `is_retry`: the former work failed, so everything is due at once.
+    pub fn new(set: Arc<ReplicaSetContext>, is_retry: bool) -> Self {
+        let now = Instant::now();
+        let oplog = now + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
+        RetentionWork {
+            set,
+            look: now,
+            oplog,
+            archives: BTreeMap::new(),
+        }
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.set.ctx.host.clock.now_ms()
+    }
+
+    /// Submits a command; returns `false` if it is refused because the state has changed. The next round decides again.
+    async fn submit(&self, command: Command) -> Result<bool, Fault> {
+        match submit(&self.set.ctx.control, command).await {
+            Ok(_) => Ok(true),
+            Err(refusal) if matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound) => Ok(false),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+        let now_ms = self.now_ms();
+        let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
+        let goes = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
+        for id in plan.dropped.into_iter().filter(goes) {
+            let command = Command::ExpireSnapshot {
+                set: self.set.id.clone(),
+                id: id.clone(),
+                epoch: record.epoch,
+                now_ms,
+            };
+            if self.submit(command).await? {
+                tracing::info!(snapshot = %id, "a snapshot has expired");
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends restores to an archive that no client fetches or reads any more. They would keep their image and its oplog
+    /// permanently.
+    async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+        let now_ms = self.now_ms();
+        let is_open = |id: u64, restore: &Restore| {
+            restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_to_archive(id, restore)
+        };
+        let open = state.restores.iter().filter(|(id, restore)| is_open(**id, restore));
+        let open: Vec<_> = open.collect();
+        self.archives.retain(|id, _| open.iter().any(|(open, _)| *open == id));
+        for (id, restore) in open {
+            let seen = self.archives.entry(*id).or_insert((restore.done_bytes, Instant::now()));
+            if seen.0 != restore.done_bytes {
+                *seen = (restore.done_bytes, Instant::now());
+            }
+            let silence = match restore.done_bytes {
+                0 => Duration::from_millis((now_ms - restore.created_ms).try_into().unwrap_or_default()),
+                _ => seen.1.elapsed(),
+            };
+            if silence <= ARCHIVE_MAX_SILENCE {
+                continue;
+            }
+            let progress = RestoreProgress {
+                state: RestoreState::Failed,
+                ended_ms: end_time(state, now_ms),
+                error: Some("the archive was not read for a day; start the restore again".to_owned()),
+                ..restore.progress()
+            };
+            let command = Command::UpdateRestore {
+                id: *id,
+                epoch: record.epoch,
+                progress,
+            };
+            self.submit(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Trims and merges the oplog of the current incarnation, and removes that of ended ones. A failure in one does not
+    /// keep the others from their turn.
+    async fn trim_oplog(&self) -> Result<(), Fault> {
+        let (state, record) = self.set.record()?;
+        let mut tended = self.trim_current(&state, &record).await;
+        for incarnation in (1..record.incarnation.0).map(Incarnation) {
+            tended = tended.and(self.remove_ended(&state, &record, incarnation).await);
+        }
+        tended
+    }
+
+    async fn trim_current(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+        let oplog = self.set.stores(record.incarnation).await?.oplog;
+        let Some((start, _)) = oplog.range() else {
+            return Ok(());
+        };
+        let plan = retention::plan(state, &self.set.id, self.now_ms()).unwrap_or_default();
+        let mut floor = retention::oplog_floor(state, &self.set.id, record.incarnation);
+        if let Some(needed) = plan.oplog_needed_from.filter(|needed| floor.unwrap_or(start) < *needed)
+            && self.release_oplog(record, record.incarnation, needed).await?
+        {
+            floor = Some(needed);
+        }
+        if let Some(floor) = floor.filter(|floor| start < *floor) {
+            oplog.trim(floor).await?;
+        }
+        let merge = MergeSettings {
+            // Daemons below level 2 cannot read a segment with a key index.
+            keys_of: (state.level > Level::FIRST).then_some(touched::keys),
+            ..self.set.ctx.tuning.merge
+        };
+        while oplog.merge_small(merge).await?.slices > 0 {}
+        self.trim_after_holds(record, &oplog, &plan.oplog_unneeded).await
+    }
+
+    /// Removes the oplog between what holds protect and what the point-in-time window needs.
+    async fn trim_after_holds(
+        &self,
+        record: &ReplicaSet,
+        oplog: &OplogStore,
+        unneeded: &[(Optime, Optime)],
+    ) -> Result<(), Fault> {
+        let removable = unneeded
+            .iter()
+            .filter_map(|(after, until)| oplog.removable_between(*after, *until));
+        for (after, until) in removable {
+            let command = Command::TrimOplogBetween {
+                set: self.set.id.clone(),
+                incarnation: record.incarnation,
+                epoch: record.epoch,
+                after,
+                until,
+                now_ms: self.now_ms(),
+            };
+            if self.submit(command).await? {
+                oplog.trim_between(after, until).await?;
+                tracing::info!(%after, %until, "the oplog between a hold and the point-in-time window was removed");
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_ended(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<(), Fault> {
+        if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
+            // Also if it was removed before: part of it may have been left, or a write that took effect late may have
+            // restored some.
+            let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await?;
+            if removed > 0 {
+                tracing::trace!(target: "mark", "oplog: an ended incarnation was removed");
+                tracing::info!(%incarnation, "the oplog of an ended incarnation is removed");
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases the oplog of an ended incarnation once nothing needs it; returns whether it did.
+    async fn end(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<bool, Fault> {
+        let range = match self.set.stores(incarnation).await {
+            // A damaged oplog cannot be applied, so the incarnation is over when its last image is.
+            Err(StoreError::Damaged { .. }) => {
+                let snapshots = state.snapshots_of(&self.set.id);
+                let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
+                let its = images.filter(|image| image.incarnation == incarnation);
+                Some((Optime::ZERO, its.map(|image| image.at).max().unwrap_or(Optime::ZERO)))
+            }
+            stores => stores?.oplog.range(),
+        };
+        let over =
+            |(_, tip): &(Optime, Optime)| retention::is_over(state, &self.set.id, incarnation, *tip, self.now_ms());
+        match range.filter(over) {
+            Some((_, tip)) => self.release_oplog(record, incarnation, tip).await,
+            None => Ok(false),
+        }
+    }
+
+    async fn release_oplog(
+        &self,
+        record: &ReplicaSet,
+        incarnation: Incarnation,
+        keep_after: Optime,
+    ) -> Result<bool, Fault> {
+        let command = Command::TrimOplog {
+            set: self.set.id.clone(),
+            incarnation,
+            epoch: record.epoch,
+            keep_after,
+            now_ms: self.now_ms(),
+        };
+        self.submit(command).await
+    }
+}
+
+impl Work for RetentionWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let now = Instant::now();
+        if now >= self.look {
+            self.look = now + CHECK_INTERVAL;
+            let (state, record) = self.set.record()?;
+            self.expire(&state, &record).await?;
+            self.end_forgotten_archives(&state, &record).await?;
+        }
+        if now >= self.oplog {
+            self.oplog = now + self.set.ctx.tuning.maintenance_interval();
+            self.trim_oplog().await?;
+        }
+        Ok(NextStep::After(self.look.min(self.oplog) - now))
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        // A backlog of oplog may take hours to merge. It waits only for the store, whose silence is reported by itself.
+        Some(Box::new(|| Progress {
+            achieved: 0,
+            activity: None,
+        }))
+    }
+}

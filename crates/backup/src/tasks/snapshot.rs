@@ -1,0 +1,237 @@
+//! The Snapshot child: requests an image when a snapshot is due or was asked for, and publishes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::timetable::Timetable;
+use headwater_cluster::{Command, State, checkpoints};
+use headwater_host::Host;
+use headwater_model::{Incarnation, SnapshotId};
+use tokio::time::Instant;
+
+use crate::base::submit::submit;
+use crate::base::work::{Fault, Gauge, NextStep, Work};
+use crate::replica_set::ReplicaSetContext;
+use crate::replica_set::head_requests::{HeadOwner, image_from};
+
+/// How long the owner of the head may take to write an image before it is asked again.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// How soon a snapshot that is due looks for a new oplog entry again.
+const NEWS_WITHIN_MS: i64 = 1000;
+
+/// The reason recorded for the first snapshot of an incarnation.
+const FIRST: &str = "sync";
+/// The reason recorded for scheduled snapshots.
+const SCHEDULED: &str = "schedule";
+
+/// The work of the Snapshot child.
+pub struct SnapshotWork {
+    set: Arc<ReplicaSetContext>,
+    head: Arc<dyn HeadOwner>,
+}
+
+impl SnapshotWork {
+    /// Begins without memory: the requested snapshots are in the control state.
+    pub fn new(set: Arc<ReplicaSetContext>, head: Arc<dyn HeadOwner>) -> Self {
+        SnapshotWork { set, head }
+    }
+
+    /// Requests the snapshots that are due: the first of an incarnation, then one per interval.
+    async fn request_due(&self) -> Result<(), Fault> {
+        let (state, record) = self.set.record()?;
+        let now_ms = self.set.ctx.host.clock.now_ms();
+        let Some(deployment) = state.deployments.get(self.set.id.deployment()) else {
+            return Ok(());
+        };
+        let of_this_incarnation = state
+            .snapshots_of(&self.set.id)
+            .filter(|(_, s)| s.incarnation == record.incarnation);
+        let of_this_incarnation = of_this_incarnation.fold(Asked::default(), |asked, (_, snapshot)| Asked {
+            all: asked.all + 1,
+            waiting: asked.waiting + usize::from(snapshot.image.is_none()),
+        });
+        let due = due(
+            of_this_incarnation,
+            record.next_snapshot_ms,
+            &deployment.schedule.timetable,
+            now_ms,
+        );
+        if due.reason == Some(SCHEDULED) && !self.has_news(&state, record.incarnation).await? {
+            // The snapshot stays due, and is taken as soon as there is a new entry.
+            return Ok(());
+        }
+        // The members of a sharded cluster get their snapshots together, at checkpoints.
+        let together = checkpoints::has_shared_checkpoints(&state, &self.set.id);
+        if let Some(reason) = due.reason.filter(|reason| *reason == FIRST || !together) {
+            let command = Command::RequestSnapshot {
+                set: self.set.id.clone(),
+                id: new_id(&self.set.ctx.host)?,
+                incarnation: record.incarnation,
+                reason: reason.to_owned(),
+                asked_ms: now_ms,
+            };
+            submit(&self.set.ctx.control, command).await?;
+        }
+        if Some(due.next_ms) != record.next_snapshot_ms {
+            let command = Command::ScheduleSnapshot {
+                set: self.set.id.clone(),
+                next_ms: Some(due.next_ms),
+            };
+            submit(&self.set.ctx.control, command).await?;
+        }
+        Ok(())
+    }
+}
+
+impl SnapshotWork {
+    /// Whether anything was stored since the newest snapshot. Without that, another one would show the same instant and
+    /// only look newer.
+    async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, Fault> {
+        let of_incarnation = state
+            .snapshots_of(&self.set.id)
+            .filter_map(|(_, snapshot)| snapshot.image.as_ref())
+            .filter(|image| image.incarnation == incarnation);
+        let newest = of_incarnation.map(|image| image.at).max();
+        let tip = self.set.stores(incarnation).await?.oplog.tip().await?;
+        Ok(newest.is_none_or(|newest| tip.is_none_or(|tip| tip.after > newest)))
+    }
+}
+
+/// How many snapshots an incarnation has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Asked {
+    /// All of them, complete or requested.
+    pub all: usize,
+    /// Those that are not complete yet.
+    pub waiting: usize,
+}
+
+/// What the schedule requires now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Due {
+    /// The reason for a snapshot now; `None` if none is due.
+    pub reason: Option<&'static str>,
+    /// When the next one is due.
+    pub next_ms: i64,
+}
+
+/// Decides from the snapshots of this incarnation, the time at which the next was due, and the present time. One snapshot makes
+/// up for any number that were missed. Requested snapshots come first, because another request is refused when too many wait.
+pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i64) -> Due {
+    let overdue = next_ms.filter(|next_ms| *next_ms <= now_ms);
+    // Computed again each time, because a changed schedule or clock must not delay the next snapshot.
+    let next = timetable.next_after(now_ms);
+    let (reason, next_ms) = match (asked, overdue) {
+        (Asked { all: 0, .. }, _) => (Some(FIRST), next),
+        (Asked { waiting: 0, .. }, Some(_)) => (Some(SCHEDULED), next),
+        (_, Some(still)) => {
+            tracing::trace!(target: "mark", "snapshot: the scheduled one waited for requested ones");
+            (None, still)
+        }
+        (_, None) => (None, next),
+    };
+    Due { reason, next_ms }
+}
+
+/// The id of a new snapshot: the time of the request, and four random digits that distinguish two of the same second.
+pub fn new_id(host: &Host) -> Result<SnapshotId, Fault> {
+    let second = headwater_cluster::times::compact(host.clock.now_ms());
+    let mut random = [0; 2];
+    host.entropy.fill(&mut random);
+    SnapshotId::new(&format!("{second}-{:02x}{:02x}", random[0], random[1])).map_err(|e| Fault::Retry(e.to_string()))
+}
+
+impl Work for SnapshotWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.request_due().await?;
+        let (state, record) = self.set.record()?;
+        let wanted = state.snapshots_of(&self.set.id).find(|(_, s)| s.image.is_none());
+        let Some(((_, id), asked)) = wanted else {
+            let due_in_ms = record
+                .next_snapshot_ms
+                .map_or(i64::MAX, |ms| ms - self.set.ctx.now_ms());
+            return Ok(NextStep::after_ms(if due_in_ms > 0 {
+                due_in_ms
+            } else {
+                NEWS_WITHIN_MS
+            }));
+        };
+        let stores = self.set.stores(record.incarnation).await?;
+        let at_least = stores.oplog.tip().await?.map(|tip| tip.after.ts).unwrap_or_default();
+        let (began, gauge) = (Instant::now(), self.set.block_gauge());
+        let before = gauge().achieved;
+        let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least)).await {
+            Ok(Some(written)) => written,
+            Err(_) if gauge().achieved != before => return Ok(NextStep::Again),
+            Err(_) => {
+                return Err(Fault::Retry(format!(
+                    "snapshot {id} waits for the head, which is behind or stuck"
+                )));
+            }
+            Ok(None) => return Err(Fault::Retry(format!("the head failed before it wrote snapshot {id}"))),
+        };
+        // The blocks of the initial sync were stored before its snapshot was requested, so the first snapshot counts
+        // everything stored.
+        let first = asked.reason == FIRST;
+        let command = Command::CompleteSnapshot {
+            set: self.set.id.clone(),
+            id: id.clone(),
+            epoch: record.epoch,
+            image: written.image.clone(),
+            stored_bytes: if first {
+                self.set.repository.blocks().stats().stored_bytes
+            } else {
+                written.stored_bytes
+            },
+            completed_ms: self.set.ctx.host.clock.now_ms(),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        tracing::info!(
+            snapshot = %id, reason = asked.reason, documents = written.image.documents,
+            stored_bytes = written.stored_bytes, seconds = began.elapsed().as_secs(), "a snapshot is complete"
+        );
+        drop(written.unsettled);
+        Ok(NextStep::DONE)
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        Some(self.set.block_gauge())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_cluster::timetable::ReferenceTime;
+
+    use super::*;
+
+    #[test]
+    fn snapshots_come_first_after_the_sync_then_on_the_grid_of_the_timetable() {
+        let timetable = Timetable {
+            interval_s: 60,
+            reference: ReferenceTime::default(),
+            anchor_ms: 0,
+        };
+        let none = |next_ms| Due { reason: None, next_ms };
+        let take = |reason, next_ms| Due {
+            reason: Some(reason),
+            next_ms,
+        };
+        for (all, waiting, next_ms, now_ms, want) in [
+            (0, 0, None, 5_000, take("sync", 60_000)),
+            (0, 0, Some(1), 5_000, take("sync", 60_000)),
+            (1, 0, None, 5_000, none(60_000)),
+            (1, 1, None, 5_000, none(60_000)),
+            (1, 0, Some(60_000), 59_999, none(60_000)),
+            (1, 0, Some(60_000), 60_000, take("schedule", 120_000)),
+            (9, 8, Some(60_000), 60_000, none(60_000)),
+            (9, 0, Some(60_000), 70_000, take("schedule", 120_000)),
+            (1, 0, Some(60_000), 130_000, take("schedule", 180_000)),
+            (1, 0, Some(900_000), 5_000, none(60_000)),
+        ] {
+            let decided = due(Asked { all, waiting }, next_ms, &timetable, now_ms);
+            assert_eq!(decided, want, "{all} {waiting} {next_ms:?} {now_ms}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Calls other daemons over HTTP. Messages are sealed with the cluster's key: see `protocol::internal`.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{AbortHandle, BoxFuture};
+use headwater_cluster::{Addresses, Network};
+use headwater_host::{Host, Transport, TransportError};
+use headwater_protocol::internal::{self, ClusterKey, Envelope};
+use parking_lot::{Mutex, MutexGuard};
+use reqwest::StatusCode;
+
+use crate::ca_certificates;
+use crate::failure::innermost;
+
+const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+/// The longest that any call waits, whatever deadline its caller set.
+const CALL_DEADLINE: Duration = Duration::from_secs(120);
+/// What a node with another cluster key does.
+const KEY_REFUSED: &str = "refuses this node's cluster key: start all daemons with the same --cluster-key";
+
+/// A client for requests to other daemons. Clones share their state.
+#[derive(Clone)]
+pub struct HttpTransport(Arc<Inner>);
+
+struct Inner {
+    http: reqwest::Client,
+    scheme: &'static str,
+    host: Host,
+    key: ClusterKey,
+    /// The cluster and the number of this node; unknown until it has joined.
+    home: OnceLock<(String, u64)>,
+    addresses: Addresses,
+    /// Nodes that refused the cluster's key at the last call, so that the log says it once for each.
+    refusing: Mutex<BTreeSet<String>>,
+}
+
+impl HttpTransport {
+    /// Creates a client that knows no addresses yet.
+    ///
+    /// With `tls` it calls every node by `https`, and trusts these CA certificates, PEM, or those of the system.
+    pub fn new(host: Host, key: ClusterKey, tls: Option<Option<&[u8]>>) -> reqwest::Result<Self> {
+        headwater_host::real::use_ring();
+        let builder = ca_certificates::with_ca(reqwest::Client::builder(), tls.is_some(), tls.flatten())?;
+        let http = builder
+            .connect_timeout(CONNECT_DEADLINE)
+            .timeout(CALL_DEADLINE)
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .tcp_nodelay(true)
+            .build()?;
+        Ok(HttpTransport(Arc::new(Inner {
+            http,
+            scheme: if tls.is_some() { "https" } else { "http" },
+            host,
+            key,
+            home: OnceLock::new(),
+            addresses: Addresses::default(),
+            refusing: Mutex::default(),
+        })))
+    }
+}
+
+impl Network for HttpTransport {
+    fn at_home(&self, cluster: &str, node: u64) {
+        let _ = self.0.home.set((cluster.to_owned(), node));
+    }
+
+    fn addresses(&self) -> &Addresses {
+        &self.0.addresses
+    }
+}
+
+impl Inner {
+    fn refusing(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.refusing.lock()
+    }
+
+    async fn call(&self, peer: u64, kind: u8, body: Vec<u8>) -> Result<Vec<u8>, TransportError> {
+        let address = self.addresses.of(peer).ok_or(TransportError::UnknownPeer(peer))?;
+        let failed = |reason: String| TransportError::Unreachable { peer, reason };
+        let mut nonce = [0; 16];
+        self.host.entropy.fill(&mut nonce);
+        let envelope = Envelope::new(self.home.get(), peer, kind, nonce);
+        let mut request = self.http.post(format!("{}://{address}{}", self.scheme, internal::PATH));
+        for (name, said) in self.key.headers(&envelope, &body) {
+            request = request.header(name, said);
+        }
+        let sent = request.body(body).send().await;
+        let sent = sent.map_err(|error| match is_refused(&error) {
+            true => TransportError::Refused(peer),
+            false => failed(innermost(&error)),
+        })?;
+        let status = sent.status();
+        let seal = sent.headers().get(internal::SEAL).and_then(|seal| seal.to_str().ok());
+        let seal = seal.map(str::to_owned);
+        let answer = sent.bytes().await.map_err(|error| failed(innermost(&error)))?;
+        match seal {
+            Some(seal) if status.is_success() && self.key.is_answer(&nonce, &answer, &seal) => {
+                self.refusing().remove(&address);
+                Ok(answer.into())
+            }
+            _ if status == StatusCode::UNAUTHORIZED => {
+                if self.refusing().insert(address.clone()) {
+                    tracing::error!("the node at {address} {KEY_REFUSED}");
+                }
+                Err(failed(format!("at {address} it {KEY_REFUSED}")))
+            }
+            _ => Err(failed(format!(
+                "at {address} it answers with status {status}: {}",
+                said(&answer)
+            ))),
+        }
+    }
+}
+
+/// Whether a refused connection is among the causes of an error.
+fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
+    let kind = error.downcast_ref().map(std::io::Error::kind);
+    kind == Some(std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refused)
+}
+
+/// The message of a refusal, for the log only: it is not sealed, so it may be forged.
+fn said(answer: &[u8]) -> String {
+    let refusal: Option<headwater_protocol::agent::Refusal> = serde_json::from_slice(answer).ok();
+    refusal.map_or_else(
+        || "no Headwater daemon of this cluster".to_owned(),
+        |refusal| refusal.message,
+    )
+}
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Transport for HttpTransport {
+    fn call(&self, peer: u64, kind: u8, body: Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        let inner = self.0.clone();
+        async move {
+            let host = inner.host.clone();
+            // The call runs on the process's own runtime. A connection must not depend on an actor's thread, which may be
+            // busy.
+            let task = host.spawn(async move { inner.call(peer, kind, body).await });
+            let _abort_on_drop = AbortOnDrop(task.abort_handle());
+            task.await.unwrap_or_else(|ended| {
+                Err(TransportError::Unreachable {
+                    peer,
+                    reason: ended.to_string(),
+                })
+            })
+        }
+        .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_with_another_key_is_named_with_the_cure() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let transport = HttpTransport::new(Host::real().unwrap(), ClusterKey::new("ours"), None).unwrap();
+        transport.addresses().know([(2, address.clone())]);
+        let refuse = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let read = stream.read(&mut [0; 4096]).await.unwrap();
+            assert!(read > 0);
+            let answer = b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+            stream.write_all(answer).await.unwrap();
+        };
+        let (answer, ()) = tokio::join!(transport.call(2, 1, b"hello".to_vec()), refuse);
+        let error = answer.unwrap_err().to_string();
+        assert!(error.contains(&address) && error.contains("--cluster-key"), "{error}");
+        assert_eq!(*transport.0.refusing(), BTreeSet::from([address]));
+    }
+
+    #[tokio::test]
+    async fn a_closed_port_is_distinguished_from_a_broken_connection() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let transport = HttpTransport::new(Host::real().unwrap(), ClusterKey::new("ours"), None).unwrap();
+        transport
+            .addresses()
+            .know([(2, socket.local_addr().unwrap().to_string())]);
+        assert_eq!(transport.call(2, 1, Vec::new()).await, Err(TransportError::Refused(2)));
+        let listener = socket.listen(1).unwrap();
+        let close = async { drop(listener.accept().await) };
+        let (answer, ()) = tokio::join!(transport.call(2, 1, Vec::new()), close);
+        assert!(matches!(answer, Err(TransportError::Unreachable { .. })), "{answer:?}");
+    }
+}

@@ -1,0 +1,216 @@
+//! PagerDuty: events for its Events API v2. The begin of an alert opens an incident, and its end resolves it.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use headwater_backup::base::channels::{Channel, NotifyError, TEST};
+use headwater_config::channels::Secret;
+use headwater_protocol::integrity::{AlertEvent, AlertView};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::http::{Answer, Endpoint};
+use super::text::{one_line, truncated};
+
+/// Longest summary, in characters; PagerDuty truncates longer ones.
+const SUMMARY_MOST: usize = 1024;
+/// Longest deduplication key, in characters; PagerDuty refuses longer ones.
+const DEDUP_KEY_MOST: usize = 255;
+
+/// The channel for PagerDuty.
+pub struct PagerDuty {
+    /// Where events are sent.
+    pub endpoint: Endpoint,
+    /// The integration key.
+    pub key: Secret,
+}
+
+impl Channel for PagerDuty {
+    fn name(&self) -> &'static str {
+        "pagerduty"
+    }
+
+    fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
+        let first = self.endpoint.post(&event(alert, self.key.reveal()), why);
+        if alert.kind != TEST {
+            return first.boxed();
+        }
+        // A test has no end of its own, so its incident is resolved at once.
+        let over = AlertView {
+            event: AlertEvent::End,
+            ..alert.clone()
+        };
+        let second = self.endpoint.post(&event(&over, self.key.reveal()), why);
+        async move {
+            first.await?;
+            second.await
+        }
+        .boxed()
+    }
+}
+
+/// The event for the begin or the end of an alert.
+fn event(alert: &AlertView, key: &str) -> Value {
+    let dedup_key = dedup_key(&alert.cluster, &alert.id);
+    match alert.event {
+        AlertEvent::End => json!({ "routing_key": key, "event_action": "resolve", "dedup_key": dedup_key }),
+        AlertEvent::Begin => json!({
+            "routing_key": key,
+            "event_action": "trigger",
+            "dedup_key": dedup_key,
+            "client": "Headwater",
+            "payload": {
+                "summary": truncated(&one_line(&alert.text), SUMMARY_MOST),
+                "source": one_line(&alert.subject),
+                "severity": severity(&alert.kind),
+                "timestamp": alert.begun,
+                "group": alert.cluster,
+                "class": alert.kind,
+                "custom_details": {
+                    "alert": alert.id,
+                    "state": alert.state,
+                    "text": alert.text,
+                },
+            },
+        }),
+    }
+}
+
+/// The severity of an alert, by PagerDuty's names.
+fn severity(kind: &str) -> &'static str {
+    match kind {
+        // Backups are lost, or the data itself.
+        "damage" | "loss" => "critical",
+        // Backups can be restored, but more slowly or with less certainty than they should.
+        "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
+        | "unknown_option" => "warning",
+        TEST => "info",
+        // What is written now is not backed up, or soon will not be.
+        _ => "error",
+    }
+}
+
+/// The key that the begin and the end of an alert share. It contains the cluster's name, since clusters may share an
+/// integration. A long key is shortened to its beginning and a hash of the whole.
+fn dedup_key(cluster: &str, id: &str) -> String {
+    let whole = format!("headwater:{cluster}:{id}");
+    if whole.chars().count() <= DEDUP_KEY_MOST {
+        return whole;
+    }
+    let hash = blake3::hash(whole.as_bytes()).to_hex();
+    let kept = DEDUP_KEY_MOST - 1 - hash.len();
+    whole.chars().take(kept).chain([':']).chain(hash.chars()).collect()
+}
+
+/// PagerDuty's answer to an event that it refuses.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Complaint {
+    message: String,
+    errors: Vec<String>,
+}
+
+fn why(answer: &Answer) -> String {
+    let complaint: Complaint = serde_json::from_str(&answer.said).unwrap_or_default();
+    let reasons = [vec![complaint.message], complaint.errors].concat();
+    let reasons: Vec<_> = reasons
+        .iter()
+        .map(|reason| one_line(reason))
+        .filter(|reason| !reason.is_empty())
+        .collect();
+    let reasons = reasons.join(", ");
+    let error = match reasons.is_empty() {
+        true => format!("it answered {}", answer.status),
+        false => format!("it answered {}, {reasons}", answer.status),
+    };
+    match answer.status == 403 || reasons.contains("routing_key") {
+        true => format!("{error}: copy the integration key of an \"Events API V2\" integration to alerts.pagerDutyKey"),
+        false => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use reqwest::StatusCode;
+
+    use super::*;
+    use crate::tests::{begin, end};
+
+    #[test]
+    fn the_begin_triggers_what_the_end_resolves() {
+        let trigger = json!({
+            "routing_key": "KEY",
+            "event_action": "trigger",
+            "dedup_key": "headwater:c1:agent_down:shop/rs0",
+            "client": "Headwater",
+            "payload": {
+                "summary": "shop/rs0: no agent <1> & *none*: start `headwater agent`",
+                "source": "shop/rs0",
+                "severity": "error",
+                "timestamp": "2026-11-22T10:33:11Z",
+                "group": "c1",
+                "class": "agent_down",
+                "custom_details": {
+                    "alert": "agent_down:shop/rs0",
+                    "state": "no_agent",
+                    "text": "shop/rs0: no agent <1> & *none*:\nstart `headwater agent`",
+                },
+            },
+        });
+        assert_eq!(event(&begin(), "KEY"), trigger);
+        let resolve = json!({
+            "routing_key": "KEY",
+            "event_action": "resolve",
+            "dedup_key": "headwater:c1:agent_down:shop/rs0",
+        });
+        assert_eq!(event(&end(), "KEY"), resolve);
+    }
+
+    #[test]
+    fn long_texts_keep_to_the_limits_and_long_keys_stay_different() {
+        let long = AlertView {
+            text: "ö".repeat(2000),
+            ..begin()
+        };
+        let event = event(&long, "KEY");
+        let summary = event["payload"]["summary"].as_str().unwrap();
+        assert_eq!(summary.chars().count(), 1024);
+        let key = |end: &str| dedup_key("c1", &format!("{}{end}", "ö".repeat(300)));
+        assert_eq!(key("a").chars().count(), 255);
+        assert_eq!(key("a"), key("a"));
+        assert_ne!(key("a"), key("b"));
+    }
+
+    #[test]
+    fn every_kind_of_alert_has_a_severity() {
+        let all = headwater_cluster::alerts::KINDS.map(|(kind, _)| (kind, severity(kind)));
+        let expected = [
+            ("oplog_behind", "error"),
+            ("head_behind", "warning"),
+            ("backup_problem", "error"),
+            ("snapshot_late", "warning"),
+            ("agent_down", "error"),
+            ("node_down", "error"),
+            ("damage", "critical"),
+            ("stopped", "warning"),
+            ("proof_late", "warning"),
+            ("loss", "critical"),
+            ("clocks_differ", "warning"),
+            ("space_low", "warning"),
+            ("unknown_option", "warning"),
+        ];
+        assert_eq!(all.as_slice(), expected);
+    }
+
+    #[test]
+    fn an_error_about_a_wrong_key_names_the_cure() {
+        let said = r#"{"status":"invalid event","message":"Event object is invalid","errors":["Length of 'routing_key' is incorrect"]}"#;
+        let error = why(&Answer::new(StatusCode::BAD_REQUEST, said));
+        assert!(
+            error.starts_with("it answered 400 Bad Request, Event object is invalid, Length of"),
+            "{error}"
+        );
+        assert!(error.contains("alerts.pagerDutyKey"), "{error}");
+        let error = why(&Answer::new(StatusCode::BAD_GATEWAY, "<html>"));
+        assert_eq!(error, "it answered 502 Bad Gateway");
+    }
+}
