@@ -4,9 +4,10 @@ use std::io::{ErrorKind, Write};
 
 pub use headwater_model::readable::{bytes, seconds};
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
-use crate::exit::Exit;
-use crate::failure::{Failure, Outcome};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -70,30 +71,30 @@ pub fn aligned(lines: &[Vec<String>]) -> String {
         lines
             .iter()
             .filter_map(|line: &Vec<String>| line.get(column))
-            .map(|cell: &String| cell.chars().count())
+            .map(|cell: &String| cell.width())
             .max()
     };
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     let laid = lines.iter().map(|line| {
-        let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = line
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     });
     laid.collect::<Vec<_>>().join("\n")
 }
 
-/// Breaks a text into lines of at most `width` characters, between words.
+/// Breaks a text into lines of at most `width` columns, between words.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let options = textwrap::Options::new(width).break_words(false);
+    let lines = textwrap::wrap(&words, options.word_splitter(textwrap::WordSplitter::NoHyphenation));
     lines
+        .into_iter()
+        .filter(|line| !line.is_empty())
+        .map(String::from)
+        .collect()
 }
 
 /// Formats names and values, one pair a line.
@@ -144,6 +145,8 @@ mod tests {
             table(&["name", "state"], rows, ""),
             "NAME    STATE\nshop    active\nwörter  x"
         );
+        let wide = vec![vec!["注文".into(), "x".into()]];
+        assert_eq!(table(&["name", "state"], wide, ""), "NAME  STATE\n注文  x");
         assert_eq!(table(&["name"], vec![], "nothing here"), "nothing here");
     }
 }

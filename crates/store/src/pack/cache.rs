@@ -1,20 +1,17 @@
 //! Raw blocks in memory; the least recently used one is removed first.
 
-use std::collections::{BTreeMap, HashMap};
-
 use bytes::Bytes;
 use headwater_model::BlockId;
+use lru::LruCache;
 
-/// The approximate memory for a cached block besides its bytes: its entries in both maps.
+/// The approximate memory for a cached block besides its bytes: its entry in the map and in the list.
 const OVERHEAD: usize = 160;
 
 /// A cache bounded by bytes.
 pub struct BlockCache {
     limit: usize,
     bytes: usize,
-    clock: u64,
-    blocks: HashMap<BlockId, (Bytes, u64)>,
-    by_use: BTreeMap<u64, BlockId>,
+    blocks: LruCache<BlockId, Bytes>,
 }
 
 impl BlockCache {
@@ -23,39 +20,27 @@ impl BlockCache {
         BlockCache {
             limit,
             bytes: 0,
-            clock: 0,
-            blocks: HashMap::new(),
-            by_use: BTreeMap::new(),
+            blocks: LruCache::unbounded(),
         }
     }
 
     /// Returns a cached block, which then counts as used.
     pub fn get(&mut self, id: &BlockId) -> Option<Bytes> {
-        let (bytes, used) = self.blocks.get_mut(id)?;
-        self.by_use.remove(used);
-        self.clock += 1;
-        *used = self.clock;
-        self.by_use.insert(self.clock, *id);
-        Some(bytes.clone())
+        self.blocks.get(id).cloned()
     }
 
     /// Caches a block, unless it alone would take more than an eighth of the cache.
     pub fn insert(&mut self, id: BlockId, bytes: Bytes) {
         let cost = bytes.len() + OVERHEAD;
-        if cost > self.limit / 8 || self.blocks.contains_key(&id) {
+        if cost > self.limit / 8 || self.blocks.contains(&id) {
             return;
         }
-        self.clock += 1;
         self.bytes += cost;
-        self.blocks.insert(id, (bytes, self.clock));
-        self.by_use.insert(self.clock, id);
-        while self.bytes > self.limit {
-            let Some((_, oldest)) = self.by_use.pop_first() else {
-                return;
-            };
-            if let Some((bytes, _)) = self.blocks.remove(&oldest) {
-                self.bytes -= bytes.len() + OVERHEAD;
-            }
+        self.blocks.put(id, bytes);
+        while self.bytes > self.limit
+            && let Some((_, oldest)) = self.blocks.pop_lru()
+        {
+            self.bytes -= oldest.len() + OVERHEAD;
         }
     }
 
