@@ -163,6 +163,14 @@ test("the doctor lists failures first with their remedy, and the command for sup
     await servers.call("POST", "deployments/shop/restart");
   }));
 
+test("the tree of actors is shown on request", () =>
+  visitAsAdmin(async (user) => {
+    await user.open("cluster");
+    await user.use("checkbox", "Show the whole tree");
+    await user.sees("node supervisor", user.find("table", "Actors"));
+    await user.sees("shop", user.row("deployment supervisor"));
+  }));
+
 test("a node is drained and removed, and the backup continues", LONG, () =>
   visitAsAdmin(async (user) => {
     const nodes = async () => (await servers.call<ClusterView>("GET", "cluster")).nodes;

@@ -22,6 +22,7 @@ export const service = {
   testChannels: () => answerOf(POST("/api/v1/alerts/test")),
 
   cluster: () => answerOf(GET("/api/v1/cluster")),
+  actors: () => answerOf(GET("/api/v1/cluster/actors")),
   doctor: () => answerOf(GET("/api/v1/doctor")),
   drainNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/drain", numbered(id)),
   addNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/add", numbered(id)),

@@ -10,6 +10,7 @@ import { Card, Screen } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, UserText } from "../ui/text";
+import { Actors } from "./Actors";
 import { Doctor } from "./Doctor";
 
 export function ClusterPage() {
@@ -19,6 +20,7 @@ export function ClusterPage() {
   return (
     <Screen title="Cluster" about="The daemons that store backups and carry out restores.">
       <Loaded from={loading}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
+      <Actors />
       {may("administer") && <Doctor />}
       <Card title="On a daemon’s host" about="These commands need the store itself. Fill in the parts in capitals.">
         <Copyable
