@@ -8,13 +8,14 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 25] = [
+const CRATES: [(&str, &[&str]); 26] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
     ("protocol", &["model"]),
     ("block", &["model", "oplog", "protocol"]),
     ("query", &["model", "oplog"]),
+    ("dbpath", &["model", "oplog", "query"]),
     ("wire", &["model", "host", "oplog", "protocol", "query"]),
     ("config", &["model"]),
     ("mongo", &["model"]),
@@ -22,7 +23,9 @@ const CRATES: [(&str, &[&str]); 25] = [
     ("head", &["model", "block", "oplog", "protocol", "store"]),
     (
         "restore",
-        &["model", "head", "mongo", "oplog", "protocol", "query", "store"],
+        &[
+            "model", "dbpath", "head", "mongo", "oplog", "protocol", "query", "store",
+        ],
     ),
     ("cluster", &["model", "host"]),
     ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
@@ -52,8 +55,8 @@ const CRATES: [(&str, &[&str]); 25] = [
     (
         "headwater",
         &[
-            "agent", "api", "backup", "client", "cluster", "config", "host", "model", "mongo", "notify", "protocol",
-            "query", "restore", "service", "store", "wire",
+            "agent", "api", "backup", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "notify",
+            "protocol", "query", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "xtask"]),

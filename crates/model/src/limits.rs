@@ -279,6 +279,29 @@ pub const CATALOG_HISTORY_S: u32 = 6 * 3600;
 pub const WHOLE_INSTANT_SEARCH_S: u32 = 900;
 /// The instants that this search tries in each direction. A rename has about so many steps on four shards.
 pub const WHOLE_INSTANT_TRIES: usize = 12;
+/// A batch of documents for a data directory ends with so many bytes, which stay in the cache of one core…
+pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
+/// …or with so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
+pub const DBPATH_BATCH_DOCUMENTS: u32 = 4096;
+/// The memory for the keys of one batch: about 700 000 short ones. An index that needs more is left to the server.
+pub const DBPATH_BATCH_KEYS_BYTES: usize = 28 * MIB;
+/// Batches that are encoded at once. So many cores write faster than one stream delivers.
+pub const DBPATH_BATCHES_AT_ONCE: usize = 16;
+/// The keys of a collection that are sorted in memory. Their buffers may take twice as much.
+pub const DBPATH_SORT_BYTES: usize = 128 * MIB;
+/// Sorted runs that are merged at once, so that 16 GiB of keys need one pass, and 2 TiB two.
+pub const DBPATH_MERGED_RUNS_MAX: usize = 128;
+/// Collections whose indexes the members of a restored replica set build at their start, each on a thread…
+pub const DBPATH_BUILDS_MAX: usize = 64;
+/// …and the memory of these builds: five large ones, where a server would run three by itself.
+pub const DBPATH_BUILDS_BYTES: u64 = 1 << 30;
+/// The members of a replica set, as in MongoDB.
+pub const REPLICA_SET_MEMBERS_MAX: usize = 50;
+const _: () = assert!(
+    DBPATH_BATCHES_AT_ONCE * DBPATH_BATCH_KEYS_BYTES + 2 * DBPATH_SORT_BYTES + 16 * DOCUMENT_MAX_BYTES < 1 << 30,
+    "the writer of data directories stays below 1 GiB"
+);
+
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Restores that are kept in the control state, running ones included.

@@ -17,6 +17,7 @@
 //! document itself keeps the exact bytes.
 
 mod decimal;
+pub mod hash;
 mod number;
 
 use std::fmt;
@@ -24,7 +25,7 @@ use std::fmt;
 use bytes::Bytes;
 use headwater_model::limits;
 
-pub use self::decimal::Decimal;
+pub use self::decimal::{Decimal, floor_double};
 use crate::raw::{self, BsonFault, kind};
 
 /// The key of a document within its collection. Sorts like the server's `_id` index.

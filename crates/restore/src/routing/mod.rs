@@ -16,7 +16,6 @@
 //! gave away and has not deleted yet. Routers never show them, and no source here does.
 
 pub mod catalog;
-mod hash;
 pub mod history;
 mod merged;
 pub mod operations;
@@ -214,7 +213,7 @@ impl Routing {
     }
 
     /// Whether a shard is the primary shard of a collection's database.
-    fn is_primary(&self, shard: &str, name: &Namespace) -> bool {
+    pub(crate) fn is_primary(&self, shard: &str, name: &Namespace) -> bool {
         !is_of_each_member(&name.db) && self.databases.get(&name.db).is_some_and(|primary| primary == shard)
     }
 

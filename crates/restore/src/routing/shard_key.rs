@@ -4,10 +4,9 @@
 //! missing field counts as null; a hashed field counts as its hash, a 64-bit integer.
 
 use bson::{Bson, Document, doc};
-use headwater_oplog::key::DocumentKey;
+use headwater_oplog::key::{DocumentKey, hash};
 use headwater_oplog::raw::{self, BsonFault, Element, kind};
 
-use super::hash;
 use crate::definitions;
 
 /// The fields of `config.collections.key`, in their order.

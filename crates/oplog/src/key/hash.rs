@@ -12,8 +12,9 @@
 
 use bson::Decimal128;
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault, kind};
 use md5::{Digest, Md5};
+
+use crate::raw::{self, BsonFault, kind};
 
 /// The hash of a value with this type and these bytes.
 pub fn of(kind: u8, value: &[u8]) -> Result<i64, BsonFault> {

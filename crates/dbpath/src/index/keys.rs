@@ -1,0 +1,168 @@
+//! The entries that documents have in an index. Pure.
+//!
+//! | index | key | value |
+//! |---|---|---|
+//! | on `_id` | KeyString, `04` | record id, type bits |
+//! | any other | KeyString of each field, `04`, record id | type bits |
+
+use headwater_oplog::key::hash;
+use headwater_oplog::raw::{self, kind};
+
+use super::sort::Entries;
+use super::spec::{Order, UNKNOWN_FILTER};
+use super::{Doubt, KeyString, Multikey, Pattern};
+
+const END: u8 = 4;
+
+/// The entries of some documents.
+pub struct Keys {
+    pub entries: Entries,
+    pub multikey: Multikey,
+}
+
+/// How far a path has led.
+#[derive(Clone, Copy)]
+enum Reached<'a> {
+    Missing,
+    Value(u8, &'a [u8]),
+    /// An array, and the component of the path that names it.
+    Array(&'a [u8], usize),
+}
+
+/// Follows a path through objects, from one of its components on.
+#[inline]
+fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> Result<Reached<'a>, Doubt> {
+    for (component, name) in path.iter().enumerate().skip(from) {
+        let found = if of == kind::DOCUMENT {
+            raw::find(value, name)?
+        } else {
+            None
+        };
+        match found {
+            None => return Ok(Reached::Missing),
+            Some(array) if array.kind == kind::ARRAY => return Ok(Reached::Array(array.value, component)),
+            Some(next) => (of, value) = (next.kind, next.value),
+        }
+    }
+    Ok(Reached::Value(of, value))
+}
+
+/// Collects the entries of one index.
+pub struct Generator<'a> {
+    pattern: &'a Pattern,
+    /// The most memory of the entries.
+    budget: usize,
+    /// One row of all fields for the document, and one for each array that is being walked.
+    reached: Vec<Reached<'a>>,
+    key: KeyString,
+    value: Vec<u8>,
+    pub keys: Keys,
+}
+
+impl<'a> Generator<'a> {
+    pub fn new(pattern: &'a Pattern, budget: usize) -> Self {
+        Generator {
+            pattern,
+            budget,
+            reached: Vec::new(),
+            key: KeyString::new(pattern.is_collated),
+            value: Vec::new(),
+            keys: Keys {
+                entries: Entries::default(),
+                multikey: pattern.fields.iter().map(|field| vec![0; field.path.len()]).collect(),
+            },
+        }
+    }
+
+    pub fn add(&mut self, document: &'a [u8], record_id: &[u8]) -> Result<(), Doubt> {
+        for path in &self.pattern.null_paths {
+            if let Reached::Array(..) | Reached::Value(kind::UNDEFINED, _) = follow(path, 0, kind::DOCUMENT, document)?
+            {
+                return Err(UNKNOWN_FILTER);
+            }
+        }
+        if let Some(filter) = &self.pattern.filter
+            && !filter.matches(document).map_err(|_| UNKNOWN_FILTER)?
+        {
+            return Ok(());
+        }
+        self.reached.clear();
+        for field in &self.pattern.fields {
+            self.reached.push(follow(&field.path, 0, kind::DOCUMENT, document)?);
+        }
+        let first = self.keys.entries.count();
+        self.expand(0, record_id)?;
+        self.keys.entries.remove_repeats_from(first);
+        Ok(())
+    }
+
+    /// Adds an entry for the row that begins at `row`, or for each member of the array in it. Paths through the same array
+    /// advance together.
+    fn expand(&mut self, row: usize, record_id: &[u8]) -> Result<(), Doubt> {
+        let array = self.reached[row..].iter().find_map(|reached| match reached {
+            Reached::Array(array, _) => Some(*array),
+            _ => None,
+        });
+        let Some(array) = array else {
+            return self.emit(row, record_id);
+        };
+        let (fields, next_row) = (&self.pattern.fields, self.reached.len());
+        if self.pattern.is_on_id || fields.iter().any(|field| field.order == Order::Hashed) {
+            return Err(Doubt::Malformed);
+        }
+        let members = raw::elements(array).map(|member| member.map(|member| (member.kind, member.value)));
+        let of_empty = (array == raw::EMPTY_DOCUMENT).then_some(Ok((kind::UNDEFINED, &[][..])));
+        for member in members.chain(of_empty) {
+            let (of, value) = member?;
+            for (number, field) in fields.iter().enumerate() {
+                let next = match self.reached[row + number] {
+                    Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(Doubt::Malformed),
+                    Reached::Array(_, component) => {
+                        self.keys.multikey[number][component] = 1;
+                        follow(&field.path, component + 1, of, value)?
+                    }
+                    ended => ended,
+                };
+                self.reached.push(next);
+            }
+            self.expand(next_row, record_id)?;
+            self.reached.truncate(next_row);
+        }
+        Ok(())
+    }
+
+    fn emit(&mut self, row: usize, record_id: &[u8]) -> Result<(), Doubt> {
+        let (pattern, row, key) = (self.pattern, &self.reached[row..], &mut self.key);
+        if pattern.is_sparse && row.iter().all(|reached| matches!(reached, Reached::Missing)) {
+            return Ok(());
+        }
+        key.clear();
+        for (field, reached) in pattern.fields.iter().zip(row) {
+            let (of, value) = match *reached {
+                Reached::Value(of, value) => (of, value),
+                _ => (kind::NULL, &[][..]),
+            };
+            let start = key.bytes.len();
+            match field.order {
+                Order::Hashed if pattern.is_collated => return Err(Doubt::Collation),
+                Order::Hashed => key.push(kind::INT64, &hash::of(of, value)?.to_le_bytes())?,
+                _ => key.push(of, value)?,
+            }
+            if field.order == Order::Descending {
+                key.invert_from(start);
+            }
+        }
+        key.bytes.push(END);
+        self.value.clear();
+        if pattern.is_on_id {
+            &mut self.value
+        } else {
+            &mut key.bytes
+        }
+        .extend_from_slice(record_id);
+        key.write_type_bits(&mut self.value);
+        let entries = &mut self.keys.entries;
+        let added = entries.push(&key.bytes, &self.value);
+        added.filter(|()| entries.memory() <= self.budget).ok_or(Doubt::Size)
+    }
+}

@@ -1,0 +1,141 @@
+//! Numbers in a KeyString. Pure.
+//!
+//! The magnitude gives a rank and a body. The first byte is [`ZERO`] plus the rank; a negative number subtracts the rank, and
+//! inverts the body.
+
+use bytes::BufMut;
+use headwater_oplog::key::{Decimal, floor_double};
+use headwater_oplog::raw::kind;
+
+use super::Doubt;
+use super::key_string::{KeyString, fixed};
+
+const NAN: u8 = 0x1e;
+const ZERO: u8 = 0x29;
+const RANK_BELOW_ONE: u8 = 1;
+const RANK_LARGE: u8 = 10;
+/// The lowest bits of a body whose decimal is its double, rounded up to 15 digits.
+const ROUNDED_UP: u64 = 2;
+const EXPONENT_BIAS: i32 = 6176;
+
+const fn power_of_two(exponent: i32) -> f64 {
+    f64::from_bits(((1023 + exponent) as u64) << 52)
+}
+
+/// The bytes that twice a positive number takes.
+fn doubled_length(whole: u64) -> usize {
+    (whole << 1).ilog2() as usize / 8 + 1
+}
+
+impl KeyString {
+    pub(super) fn number(&mut self, of: u8, value: &[u8]) -> Result<(), Doubt> {
+        match of {
+            kind::INT32 => {
+                self.bits(0b00, 2);
+                self.integer(i32::from_le_bytes(fixed(value)?).into());
+            }
+            kind::INT64 => {
+                self.bits(0b01, 2);
+                self.integer(i64::from_le_bytes(fixed(value)?));
+            }
+            kind::DOUBLE => {
+                let double = f64::from_le_bytes(fixed(value)?);
+                match double == 0.0 && double.is_sign_negative() {
+                    true => self.bits(0b11000, 5),
+                    false => self.bits(0b10, 2),
+                }
+                self.double(double < 0.0, double.abs(), 0);
+            }
+            _ => self.decimal(fixed(value)?)?,
+        }
+        Ok(())
+    }
+
+    fn ranked(&mut self, is_negative: bool, rank: u8, body: u64, length: usize) {
+        self.bytes.push(if is_negative { ZERO - rank } else { ZERO + rank });
+        self.bytes.put_uint(if is_negative { !body } else { body }, length);
+    }
+
+    fn integer(&mut self, number: i64) {
+        match number {
+            0 => self.bytes.push(ZERO),
+            i64::MIN => self.double(true, power_of_two(63), 0),
+            _ => {
+                let length = doubled_length(number.unsigned_abs());
+                self.ranked(number < 0, 1 + length as u8, number.unsigned_abs() << 1, length);
+            }
+        }
+    }
+
+    fn double(&mut self, is_negative: bool, magnitude: f64, mark: u64) {
+        let (bits, whole) = (magnitude.to_bits(), magnitude as i64);
+        let (rank, body) = if magnitude.is_nan() {
+            return self.bytes.push(NAN);
+        } else if magnitude.is_infinite() {
+            (RANK_LARGE, u64::MAX)
+        } else if magnitude >= power_of_two(63) {
+            (RANK_LARGE, bits << 2 >> 1)
+        } else if whole as f64 == magnitude && mark == 0 {
+            return self.integer(if is_negative { -whole } else { whole });
+        } else if magnitude < power_of_two(-255) {
+            (
+                RANK_BELOW_ONE,
+                ((magnitude * power_of_two(256)).to_bits() << 1) + (1 << 62),
+            )
+        } else if magnitude < 1.0 {
+            (RANK_BELOW_ONE, bits << 2 | mark)
+        } else {
+            let length = doubled_length(whole as u64);
+            let fraction_bits = 64 - 8 * length as i32;
+            let fraction = ((magnitude - whole as f64) * power_of_two(fraction_bits)) as u64;
+            (
+                1 + length as u8,
+                (2 * whole as u64 + 1) << fraction_bits | fraction | mark,
+            )
+        };
+        self.ranked(is_negative, rank, body, 8);
+    }
+
+    fn decimal(&mut self, bytes: [u8; 16]) -> Result<(), Doubt> {
+        match Decimal::decode(bytes) {
+            Decimal::Nan => {
+                self.bits(0b11, 2);
+                self.bytes.push(NAN);
+            }
+            Decimal::Infinite { negative } => {
+                self.bits(0b11, 2);
+                self.double(negative, f64::INFINITY, 0);
+            }
+            Decimal::Finite {
+                negative,
+                coefficient: 0,
+                exponent,
+            } => {
+                // A coefficient beyond 34 digits counts as zero too.
+                if u128::from_le_bytes(bytes) << 15 != 0 || bytes[15] & 0x60 == 0x60 {
+                    return Err(Doubt::Decimal);
+                }
+                let which = (exponent + EXPONENT_BIAS) as u32 + if negative { 12288 } else { 0 };
+                self.bits(26 + (which >> 12), 5);
+                self.bits(which, 12);
+                self.bytes.push(ZERO);
+            }
+            Decimal::Finite {
+                negative,
+                coefficient,
+                exponent,
+            } => {
+                let (below, is_exact) = floor_double(coefficient, exponent);
+                let further_digits = (coefficient.ilog10() + 1).saturating_sub(15);
+                let is_short = coefficient.is_multiple_of(10_u128.pow(further_digits));
+                if !(is_exact || is_short && (power_of_two(-255)..power_of_two(53)).contains(&below)) {
+                    return Err(Doubt::Decimal);
+                }
+                self.bits(0b11, 2);
+                self.bits((exponent + EXPONENT_BIAS) as u32, 6);
+                self.double(negative, below, if is_exact { 0 } else { ROUNDED_UP });
+            }
+        }
+        Ok(())
+    }
+}

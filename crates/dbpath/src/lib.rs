@@ -1,0 +1,35 @@
+//! Writes a data directory of MongoDB from collections and their documents, without a server.
+//!
+//! The directory has the form of a hot backup of WiredTiger: one file for each table, and their metadata as text. The server
+//! creates everything else at its first start. The formats are those of MongoDB 7.0, which later servers must read for
+//! their own upgrades. MongoDB does not document them: `tests/tests/dbpath/` compares them with what genuine servers write.
+//!
+//! * [`stream`] is the input, and [`write()`] turns it into the files of a [`Claim`].
+//! * `table` writes B-trees, `index` their keys, and `collection` both for one collection.
+//! * `catalog` lists the tables, and `seed` makes the directory a member of a replica set.
+//!
+//! The writer uses neither a clock nor random numbers, so the same stream and options give the same bytes.
+
+mod catalog;
+mod claim;
+mod collection;
+mod definition;
+mod error;
+mod index;
+mod report;
+mod seed;
+pub mod stream;
+mod table;
+mod versions;
+mod writer;
+
+pub use catalog::PENDING_INDEXES;
+pub use claim::Claim;
+pub use definition::{Definition, derived_id};
+pub use error::Error;
+pub use index::{Doubt, foreseen_doubt};
+pub use report::{Builder, UnwrittenIndex, Watch, Written};
+pub use seed::Seed;
+pub use table::Compressor;
+pub use versions::servers_for;
+pub use writer::{Options, write};

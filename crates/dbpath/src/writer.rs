@@ -1,0 +1,193 @@
+//! Turns a stream into directories.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bson::RawDocumentBuf;
+use bytes::Bytes;
+
+use crate::catalog::Catalog;
+use crate::claim::Claim;
+use crate::collection::Collection;
+use crate::error::{Error, Result};
+use crate::report::{Watch, Written};
+use crate::stream::{Batch, Directory, Frame, Reader};
+use crate::table::Compressor;
+use crate::versions::servers_for;
+
+/// The choices in which the members of a replica set may differ.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// For collections that name none.
+    pub compressor: Compressor,
+    /// The size of the oplog of a member.
+    pub oplog_bytes: u64,
+}
+
+/// What all tables of a directory share.
+pub(crate) struct Site<'a> {
+    pub directory: Directory,
+    pub claim: &'a Claim,
+    pub options: Options,
+    pub watch: &'a Watch,
+    idents: AtomicU64,
+}
+
+impl Site<'_> {
+    /// A new name for a table. A server ends its own names with another number than those that it finds.
+    pub fn ident(&self, kind: &str) -> String {
+        let number = self.idents.fetch_add(1, Ordering::Relaxed);
+        format!("{kind}-{number}-{}", self.directory.ts().0)
+    }
+}
+
+/// Writes each directory of a stream into the claim with its [name](Directory::name), on all cores. The caller commits the claims.
+pub fn write(
+    pieces: &mut dyn Iterator<Item = Bytes>,
+    claims: &BTreeMap<String, Claim>,
+    options: Options,
+    watch: &Watch,
+) -> Result<Vec<Written>> {
+    const UNEXPECTED: Error = Error::Stream("has other directories than were requested");
+    let mut unused: BTreeMap<&str, &Claim> = claims.iter().map(|(name, claim)| (name.as_str(), claim)).collect();
+    let (mut reader, mut written) = (Reader::new(pieces), Vec::new());
+    let mut frame = reader.frame()?;
+    while let Frame::Directory(directory) = frame {
+        let site = Site {
+            claim: unused.remove(directory.name()).ok_or(UNEXPECTED)?,
+            directory,
+            options,
+            watch,
+            idents: AtomicU64::new(0),
+        };
+        let (one, next) = write_directory(&site, &mut reader)?;
+        written.push(one);
+        frame = next;
+    }
+    match frame == Frame::End && unused.is_empty() {
+        true => Ok(written),
+        false => Err(UNEXPECTED),
+    }
+}
+
+/// Also returns the frame after the directory.
+fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written, Frame)> {
+    let servers = servers_for(&site.directory.compatibility)?;
+    let mut catalog = Catalog::begin(site)?;
+    let mut frame = reader.frame()?;
+    while let Frame::Collection(definition) = frame {
+        let mut collection = Collection::begin(site, definition)?;
+        frame = loop {
+            match reader.frame()? {
+                Frame::Documents(batch) => collection.add(batch)?,
+                other => break other,
+            }
+        };
+        catalog.add(collection.finish()?)?;
+    }
+    if let Some(seed) = &site.directory.seed {
+        let (content, builds) = (reader.take_digest(), std::mem::take(&mut catalog.builds));
+        for (definition, rows) in seed.collections(site.directory.ts(), &content, builds, site.options.oplog_bytes) {
+            let mut collection = Collection::begin(site, definition)?;
+            collection.add(Batch {
+                documents: rows.len() as u32,
+                bytes: rows.into_iter().flat_map(RawDocumentBuf::into_bytes).collect(),
+            })?;
+            catalog.add(collection.finish()?)?;
+        }
+    }
+    let written = Written {
+        path: site.claim.path().to_owned(),
+        replica_set: site.directory.seed.clone(),
+        servers,
+        ..catalog.finish()?
+    };
+    Ok((written, frame))
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+    use headwater_model::limits;
+
+    use super::*;
+    use crate::stream::{self, Batcher};
+    use crate::{Builder, Definition, Seed};
+
+    /// Writes so many equal collections for a member of a replica set.
+    fn written(copies: usize, change: impl Fn(&mut Definition), rows: &[RawDocumentBuf]) -> Result<Written> {
+        let seed = Seed {
+            name: "rs".to_owned(),
+            members: vec!["localhost:27017".to_owned()],
+            is_config: false,
+        };
+        let mut frames = vec![stream::directory(&Directory {
+            compatibility: "8.0".to_owned(),
+            at: (1, 1),
+            seed: Some(seed),
+        })?];
+        for copy in 0..copies {
+            let mut definition = Definition::generated("shop", &format!("c{copy}"), &[]);
+            change(&mut definition);
+            frames.push(stream::collection(&definition));
+            let mut batcher = Batcher::default();
+            frames.extend(rows.iter().filter_map(|row| batcher.push(row.as_bytes())));
+            frames.extend(batcher.take());
+        }
+        frames.push(stream::end());
+        let directory = tempfile::tempdir()?;
+        let claims = [("rs".to_owned(), Claim::take(directory.path())?)].into();
+        let options = Options {
+            compressor: Compressor::Snappy,
+            oplog_bytes: 1 << 30,
+        };
+        Ok(write(&mut frames.into_iter(), &claims, options, &Watch::default())?.remove(0))
+    }
+
+    fn builders(copies: usize, index: RawDocumentBuf, rows: &[RawDocumentBuf]) -> Vec<Builder> {
+        let written = written(copies, |definition| definition.indexes.push(index.clone()), rows).unwrap();
+        written.unwritten_indexes.iter().map(|index| index.built_by).collect()
+    }
+
+    #[test]
+    fn no_table_gets_equal_or_descending_keys() {
+        let unique = rawdoc! { "v": 2, "key": { "a": 1 }, "name": "a", "unique": true };
+        let rows = [rawdoc! { "_id": 2, "a": [5, 5] }, rawdoc! { "_id": 1, "a": 5.0 }];
+        assert_eq!(builders(1, unique.clone(), &rows[..1]), []);
+        assert_eq!(builders(1, unique, &rows), [Builder::Nobody]);
+        let twice = written(1, |_| {}, &[rawdoc! { "_id": 1 }, rawdoc! { "_id": 1.0 }]);
+        assert!(twice.unwrap_err().to_string().contains("the same _id"));
+        let clustered = written(1, |one| one.options = rawdoc! { "clusteredIndex": true }, &rows);
+        assert!(clustered.unwrap_err().to_string().contains("shop.c0 cannot be written"));
+    }
+
+    #[test]
+    fn a_filter_for_null_is_left_to_the_server_where_versions_disagree() {
+        let filter = rawdoc! { "$or": [{ "b.c": { "$in": [3, null] } }] };
+        let index = rawdoc! { "v": 2, "key": { "a": 1 }, "name": "a", "partialFilterExpression": filter };
+        assert_eq!(builders(1, index.clone(), &[rawdoc! { "_id": 1, "b": 5 }]), []);
+        for row in [
+            rawdoc! { "_id": 1, "b": [5] },
+            rawdoc! { "_id": 1, "b": { "c": bson::RawBson::Undefined } },
+        ] {
+            assert_eq!(builders(1, index.clone(), &[row]), [Builder::Members]);
+        }
+    }
+
+    #[test]
+    fn keys_beyond_the_limit_of_memory_are_left_to_the_server() {
+        let index = rawdoc! { "v": 2, "key": { "a": 1, "b": 1 }, "name": "a" };
+        let row = rawdoc! { "_id": 1, "a": "x".repeat(60_000), "b": (0..500_000).collect::<bson::RawArrayBuf>() };
+        assert_eq!(builders(1, index, &[row]), [Builder::Members]);
+    }
+
+    #[test]
+    fn a_command_builds_what_is_too_much_for_the_start_of_a_server() {
+        let index = rawdoc! { "v": 2, "key": { "a": "2d" }, "name": "a" };
+        let found = builders(limits::DBPATH_BUILDS_MAX + 1, index, &[]);
+        assert_eq!(
+            found[limits::DBPATH_BUILDS_MAX - 1..],
+            [Builder::Members, Builder::Command]
+        );
+    }
+}
