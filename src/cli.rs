@@ -144,6 +144,8 @@ enum Command {
     /// List, follow and cancel restores
     #[command(subcommand)]
     Restores(restores::Restores),
+    /// Build the indexes that a restored data directory lacks
+    BuildIndexes(restore::BuildIndexes),
     /// Move backups to another storage
     #[command(subcommand)]
     Store(store::Store),
@@ -237,6 +239,7 @@ fn run(cli: Cli) -> Outcome {
     }
     let store = match &cli.command {
         Command::Restore(restore) => restore.store(),
+        Command::Open(open) => open.store(),
         Command::Query(query) => query.store(),
         Command::Timeline(timeline) => timeline.store(),
         Command::Snapshot(snapshot::Snapshot::List { name, from }) => from.wanted(name.as_ref()),
@@ -263,12 +266,13 @@ fn run(cli: Cli) -> Outcome {
         Command::Check(check) => ask(global, check, check::Check::run),
         Command::RestoreVerification(verification) => ask(global, verification, verification::RestoreVerification::run),
         Command::Query(query) => read(global, store, query, past::query::Query::run),
-        Command::Open(open) => ask(global, open, past::open::Open::run),
+        Command::Open(open) => read(global, store, open, past::open::Open::run),
         Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
         Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
         Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => read(global, store, *restore, restore::Restore::run),
+        Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New { name }) => key::new(name, global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
         Command::Key(key) => ask(global, key, key::Key::run),

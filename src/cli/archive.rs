@@ -80,14 +80,15 @@ impl Sink {
 }
 
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
-async fn interrupted(client: &Client, id: u64) -> Failure {
+pub async fn interrupted(client: &Client, id: u64) -> Failure {
     let why = restores::of(client, id).await.ok().and_then(|view| view.error);
     let why = why.unwrap_or_else(|| "the connection broke".to_owned());
     Failure::new(Exit::Failed, format!("the archive stream was interrupted: {why}"))
         .help("what arrived is not a whole backup and was not kept; run the command again")
 }
 
-async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
+/// Waits until the service reports the end of a restore whose stream has ended.
+pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
     let said = async {
         loop {
             if let Some(end) = restore::ended(restores::of(client, id).await?) {

@@ -1,5 +1,10 @@
 //! `headwater restore`: restores data as they were at a point in time.
 
+mod dbpath;
+mod dbpath_result;
+mod follow;
+pub mod receive;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,23 +14,20 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
-use headwater_protocol::admin::{RestoreRequest, RestoreState, RestoreView};
+use headwater_protocol::admin::{RestoreRequest, RestoreView};
 use headwater_protocol::redact;
 use tokio::time::Instant;
 
 use crate::cli::archive::Sink;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
-use crate::cli::progress::Progress;
 use crate::cli::uri::{self, Names, Target};
-use crate::cli::{complete, restores, snapshot_id, typed};
+use crate::cli::{complete, snapshot_id, typed};
 use crate::output::{Format, bytes, pairs, seconds, table, warning};
-use crate::{at, confirm, restore_point, signals};
-
-/// Pause between two looks at a running restore.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How many requests in a row may fail before the command stops following the restore: with the pause above, a minute.
-const LOOKS_THAT_MAY_FAIL: u32 = 120;
+use crate::{at, confirm, restore_point};
+use dbpath::Dbpath;
+pub use dbpath::{BuildIndexes, build_pending, server_failure};
+pub use follow::{ended, follow};
 
 /// How many namespaces of a plan are shown to people; `--output json` has them all.
 const NAMESPACES_SHOWN: usize = 200;
@@ -36,6 +38,8 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at latest --to-uri mongodb://spare:27017
   headwater restore shop --at latest --to-uri-file spare.uri
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
+  headwater restore shop --at latest --to-dbpath /var/lib/mongodb
+  headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
   headwater restore shop --at 15:25 --to-dir ./dump && mongorestore --bypassDocumentValidation ./dump
   headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive --bypassDocumentValidation
   headwater restore shop --at 2026-11-22T10:33:11Z --to-uri mongodb://spare \\
@@ -43,7 +47,7 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at snapshot:ID --to-cluster cfg=mongodb://new1:27019 \\
       --to-cluster sh0=mongodb://new2:27018 --to-cluster sh1=mongodb://new3:27018
   headwater restore shop --at latest --to-cluster-file new-cluster.uris\n")]
-#[command(group(ArgGroup::new("destination").required(true).args(["to_uri", "to_uri_file", "to_cluster", "to_cluster_file", "to_dir", "to_archive"])))]
+#[command(group(ArgGroup::new("destination").required(true).args(["to_uri", "to_uri_file", "to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])))]
 pub struct Restore {
     /// Deployment; a sharded cluster as its routers show it, or one of its replica sets as DEPLOYMENT/SET [default: the only
     /// one]
@@ -74,6 +78,9 @@ pub struct Restore {
     /// Into an archive in mongodump's format; - for standard output
     #[arg(long, value_name = "FILE")]
     to_archive: Option<PathBuf>,
+    /// Into a new data directory on which mongod starts; the fastest way for a large database
+    #[arg(long, value_name = "DIR", value_parser = typed::path())]
+    to_dbpath: Option<PathBuf>,
     /// Only these namespaces: db.coll, db.* or *; may be given several times
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     ns_include: Vec<String>,
@@ -96,10 +103,10 @@ pub struct Restore {
     #[arg(long)]
     no_expiry: bool,
     /// Replace collections that exist at the target, each once its replacement is complete
-    #[arg(long, conflicts_with_all = ["to_dir", "to_archive"])]
+    #[arg(long, conflicts_with_all = ["to_dir", "to_archive", "to_dbpath"])]
     drop: bool,
     /// Accept a target that runs an older version of MongoDB than the source; time series cannot be restored there
-    #[arg(long, conflicts_with_all = ["to_cluster", "to_cluster_file", "to_dir", "to_archive"])]
+    #[arg(long, conflicts_with_all = ["to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])]
     allow_older_target: bool,
     /// Leave out the ranges of documents that a damaged backup has lost, list them, and end with exit code 12
     #[arg(long)]
@@ -111,16 +118,25 @@ pub struct Restore {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    dbpath: Dbpath,
+    #[command(flatten)]
     from: FromStore,
 }
 
-const DESTINATIONS: [&str; 6] = [
+/// The ways to name the server of `--to-uri`.
+const ONE: Names = Names {
+    file_flag: "--to-uri-file",
+    variable: "HEADWATER_TARGET_URI",
+};
+
+const DESTINATIONS: [&str; 7] = [
     "--to-uri",
     "--to-uri-file",
     "--to-cluster",
     "--to-cluster-file",
     "--to-dir",
     "--to-archive",
+    "--to-dbpath",
 ];
 
 /// Ignores the variables that name a destination if the command line names one. Together they would be two destinations,
@@ -144,7 +160,7 @@ pub(crate) fn instant(text: &str) -> Result<At, String> {
     at::parse(text, &restore_point::now())
 }
 
-fn pattern(text: &str) -> Result<String, String> {
+pub(crate) fn pattern(text: &str) -> Result<String, String> {
     let whole = text == "*";
     let halves = text
         .split_once('.')
@@ -183,6 +199,7 @@ impl Restore {
         if let (Some(sink), false) = (&sink, self.dry_run) {
             sink.check()?;
         }
+        let directories = self.dbpath.directories(self.to_dbpath.as_deref())?;
         self.complete_uris()?;
         // Data would be lost if a restore with --drop guessed the wrong deployment.
         if self.drop && self.source.is_none() {
@@ -192,8 +209,10 @@ impl Restore {
         let source = Named::or_only(client, self.source.take()).await?;
         self.at = snapshot_id::of_instant(client, &source.deployment, self.at).await?;
         let request = self.request(&source);
-        let path = |what: &str| format!("/api/v1/deployments/{}/{what}", source.deployment);
-        let plan: RestorePlanView = planned(async || client.post(&path("restores/plan"), &request).await).await?;
+        let plan = plan(client, &source, &request).await?;
+        if let Some(directories) = &directories {
+            directories.check(&plan)?;
+        }
         if self.dry_run {
             if let Some(why) = &plan.unreachable {
                 return Err(Failure::new(Exit::Conflict, why.clone()));
@@ -204,23 +223,21 @@ impl Restore {
             eprintln!("{}", self.plan_text(&plan));
         }
         self.confirm(&source, &plan)?;
-        // Restores exactly the instant that was shown, however long the user took to confirm it.
-        let request = match self.at {
-            At::Latest => RestoreRequest {
-                at: At::Position(plan.at),
-                ..request
-            },
-            _ => request,
-        };
-        let token = Some(rand::random());
-        let order = RestoreOrder { request, token };
-        let started: RestoreView = planned(async || client.post_idempotent(&path("restores"), &order).await).await?;
-        let mut done = match &sink {
-            None => follow(client, started.id).await?,
-            Some(sink) => sink.receive(client, &started).await?,
+        let started = start(client, &source, request, &plan).await?;
+        let (mut done, written) = match (&sink, directories) {
+            (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
+            (_, Some(directories)) => directories.receive(client, &started).await?,
+            _ => (follow(client, started.id).await?, Vec::new()),
         };
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
+        if self.to_dbpath.is_some() {
+            let result = dbpath_result::Done::new(done, written, &self.dbpath.topology(), &self.at);
+            format.print(&result, |result| {
+                self.done_text(&result.restore, began.elapsed()) + &result.text()
+            })?;
+            return complete(&result.restore);
+        }
         match sink {
             // Standard output has the archive already, so the result goes to standard error.
             Some(Sink::Stdout) => eprintln!("{}", self.done_text(&done, began.elapsed())),
@@ -231,10 +248,6 @@ impl Restore {
 
     /// Reads connection strings from flags, files or standard input, and asks for missing passwords.
     fn complete_uris(&mut self) -> Outcome {
-        const ONE: Names = Names {
-            file_flag: "--to-uri-file",
-            variable: "HEADWATER_TARGET_URI",
-        };
         const CLUSTER: Names = Names {
             file_flag: "--to-cluster-file",
             variable: "HEADWATER_TARGET_CLUSTER",
@@ -284,6 +297,7 @@ impl Restore {
     fn destination(&self) -> Destination {
         match &self.to_uri {
             Some(uri) => Destination::Uri(uri.clone()),
+            None if self.to_dbpath.is_some() => Destination::Dbpath(self.dbpath.topology()),
             None if self.to_cluster.is_empty() => Destination::Archive,
             None => Destination::Cluster(self.to_cluster.iter().flatten().cloned().collect()),
         }
@@ -291,7 +305,7 @@ impl Restore {
 
     fn confirm(&self, source: &Named, plan: &RestorePlanView) -> Outcome {
         let hosts = match self.destination() {
-            Destination::Archive => return Ok(()),
+            Destination::Archive | Destination::Dbpath(_) => return Ok(()),
             Destination::Uri(uri) => redact::hosts(&uri),
             Destination::Cluster(targets) => {
                 let hosts: Vec<_> = targets.values().map(|uri| redact::hosts(uri)).collect();
@@ -367,6 +381,9 @@ impl Restore {
 
     /// The destination of the data, as text.
     fn to(&self, service: &str) -> String {
+        if let Some(path) = &self.to_dbpath {
+            return format!("the data directory {}", path.display());
+        }
         match (&self.to_dir, &self.to_archive) {
             (Some(path), _) => format!("the directory {}", path.display()),
             (_, Some(path)) if path.as_os_str() == "-" => "standard output".to_owned(),
@@ -393,7 +410,7 @@ impl Restore {
             documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),
         };
         let missing = match (done.left_out.as_slice(), self.destination()) {
-            ([], Destination::Archive) => String::new(),
+            ([], to) if to.is_streamed() => String::new(),
             ([], _) => "; the target refused nothing".to_owned(),
             (parts, _) => {
                 let mut names: Vec<String> = parts
@@ -430,6 +447,28 @@ fn oplog(plan: &RestorePlanView) -> String {
         0 => "no oplog".to_owned(),
         _ => format!("{} of oplog ({})", seconds(length), bytes(plan.oplog_bytes)),
     }
+}
+
+/// Asks what a restore would do.
+pub async fn plan(client: &Client, source: &Named, request: &RestoreRequest) -> Outcome<RestorePlanView> {
+    let path = format!("/api/v1/deployments/{}/restores/plan", source.deployment);
+    planned(async || client.post(&path, request).await).await
+}
+
+/// Starts a restore of exactly the instant that was shown, however long the user took to confirm it.
+pub async fn start(
+    client: &Client,
+    source: &Named,
+    mut request: RestoreRequest,
+    shown: &RestorePlanView,
+) -> Outcome<RestoreView> {
+    if request.at == At::Latest {
+        request.at = At::Position(shown.at);
+    }
+    let path = format!("/api/v1/deployments/{}/restores", source.deployment);
+    let token = Some(rand::random());
+    let order = RestoreOrder { request, token };
+    planned(async || client.post_idempotent(&path, &order).await).await
 }
 
 /// Repeats the request until the service has made the plan.
@@ -516,103 +555,6 @@ fn namespaces_text(plan: &RestorePlanView) -> String {
     match hidden {
         0 => namespaces,
         more => format!("{namespaces}\nand {more} namespaces more"),
-    }
-}
-
-/// The advice for a restore without a daemon, which nothing can resume.
-const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop begins again";
-
-/// Shows the progress of a restore until it ends. Ctrl-C ends this command, not the restore.
-pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
-    let mut progress = Progress::start();
-    let outcome = tokio::select! {
-        outcome = watch(client, id, &mut progress) => outcome,
-        () = signals::stop_requested() => if client.is_of_own_process {
-            Err(Failure::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
-        } else {
-            let failure = Failure::new(Exit::Interrupted, format!("restore {id} continues without this command"));
-            let help = format!("follow it again with `headwater restores wait {id}`; end it with `headwater restores cancel {id}`");
-            Err(failure.help(help))
-        }
-    };
-    progress.end();
-    outcome
-}
-
-async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<RestoreView> {
-    let mut failed = 0;
-    let mut held_up_by = None;
-    let mut is_wait_shown = false;
-    loop {
-        match restores::of(client, id).await {
-            Ok(view) => {
-                failed = 0;
-                if view.state == RestoreState::Running && view.error != held_up_by {
-                    let cancel = match client.is_of_own_process {
-                        true => "tried again until this command is interrupted".to_owned(),
-                        false => format!("tried again until `headwater restores cancel {id}`"),
-                    };
-                    if let Some(why) = &view.error {
-                        progress.say(&format!("held up: {why} ({cancel})"));
-                    }
-                    held_up_by.clone_from(&view.error);
-                }
-                if let (Some(other), false) = (view.waits_for, is_wait_shown) {
-                    progress.say(&format!(
-                        "restore {other} of the same replica set comes first; this one begins when it ends"
-                    ));
-                    is_wait_shown = true;
-                }
-                let step = view.step.clone();
-                let (done, total) = (view.bytes_done, view.bytes_total);
-                match ended(view) {
-                    Some(Err(failure)) if client.is_of_own_process => return Err(failure.help(BEGIN_AGAIN)),
-                    Some(end) => return end,
-                    None => progress.show(&step, done, total),
-                }
-            }
-            Err(failure) if is_transient(&failure) && failed < LOOKS_THAT_MAY_FAIL => failed += 1,
-            Err(failure) => {
-                return Err(failure.help(format!(
-                    "restore {id} may still be running; `headwater restores wait {id}` follows it"
-                )));
-            }
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn is_transient(failure: &Failure) -> bool {
-    matches!(failure.exit, Exit::Unreachable | Exit::Retry)
-}
-
-/// The result of a restore; `None` while it runs.
-pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
-    match view.state {
-        RestoreState::Running => None,
-        RestoreState::Finished => Some(Ok(view)),
-        RestoreState::Cancelled => Some(Err(Failure::new(
-            Exit::Failed,
-            format!("restore {} was cancelled; what it wrote stays at the target", view.id),
-        ))),
-        RestoreState::Failed => {
-            let exit = if view.step == "verifying" {
-                Exit::Verification
-            } else {
-                Exit::Failed
-            };
-            let why = view.error.unwrap_or_else(|| "the daemon did not say why".to_owned());
-            let failure = Failure::new(exit, format!("restore {} failed: {why}", view.id));
-            let help = format!(
-                "fix the cause, then continue where it stopped with `headwater restores resume {}`",
-                view.id
-            );
-            // An interrupted archive cannot be resumed, so the advice would be wrong.
-            Some(Err(match view.plan.to == "archive" {
-                true => failure,
-                false => failure.help(help),
-            }))
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use headwater_backup::restores::{self, Members, Names};
 use headwater_cluster::Command;
 use headwater_cluster::restores::end_time;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::admin::{Destination, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::present::Presence;
@@ -123,7 +123,7 @@ impl Restores {
         self.restore(id).await
     }
 
-    /// The stream of a restore with the destination `archive`.
+    /// The stream of a restore with the destination `archive` or `dbpath`.
     pub async fn archive(&self, id: u64) -> Result<ArchiveStream, Refusal> {
         let state = self.ctx.control.state();
         let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
@@ -141,13 +141,13 @@ impl Restores {
         let state = self.ctx.control.state();
         let names = Names::of(&state, name).filter(|_| request.replica_set.is_none());
         let Some(names) = names else {
-            return match request.to {
-                Destination::Cluster(_) => {
+            return match request.to.new_cluster() {
+                Some(_) => {
                     let message =
                         "only a sharded cluster as a whole can become a new cluster: name the deployment alone";
                     Err(Refusal::new(RefusalKind::Invalid, message))
                 }
-                _ => Ok(None),
+                None => Ok(None),
             };
         };
         self.members_to_read(names).await.map(Some)

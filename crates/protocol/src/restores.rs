@@ -35,6 +35,58 @@ pub enum Destination {
     /// For a sharded cluster: empty replica sets that become a new cluster. The connection string of each shard by its
     /// name, and that of the config servers by the name of their replica set.
     Cluster(BTreeMap<String, String>),
+    /// The input of `headwater restore --to-dbpath`, which reads it as an archive is read. Its format is internal.
+    Dbpath(Topology),
+}
+
+impl Destination {
+    /// Whether the caller fetches the data. Otherwise a daemon writes them to servers.
+    pub fn is_streamed(&self) -> bool {
+        matches!(self, Destination::Archive | Destination::Dbpath(_))
+    }
+
+    /// The members of the new sharded cluster that this is, if it is one.
+    pub fn new_cluster(&self) -> Option<Vec<&str>> {
+        match self {
+            Destination::Cluster(targets) => Some(targets.keys().map(String::as_str).collect()),
+            Destination::Dbpath(Topology::Cluster(cluster)) => Some(cluster.hosts.keys().map(String::as_str).collect()),
+            _ => None,
+        }
+    }
+}
+
+/// The servers that start on data directories.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Topology {
+    /// One server.
+    Standalone,
+    /// The members of a new replica set, each on a copy of one directory.
+    ReplicaSet(ReplicaSetHosts),
+    /// A new sharded cluster, with a directory for each of its replica sets.
+    Cluster(ClusterHosts),
+}
+
+/// A new replica set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReplicaSetHosts {
+    /// Its name.
+    pub name: String,
+    /// Its members, as `HOST:PORT`.
+    pub hosts: Vec<String>,
+}
+
+/// A new sharded cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ClusterHosts {
+    /// The servers of each shard by its name, and the config servers by the name of their replica set, as `HOST:PORT`.
+    pub hosts: BTreeMap<String, Vec<String>>,
+    /// The one of these names whose directory is written. Without it, all are.
+    #[serde(default)]
+    pub only: Option<String>,
 }
 
 /// A restore to start.
@@ -189,9 +241,12 @@ pub struct RestorePlanView {
     /// What may still stop the restore and can be known only by writing, for people.
     #[serde(default)]
     pub unchecked: Vec<String>,
-    /// The connection string of the target without its password, or `archive`. Restores to a directory or a file are
-    /// archives for the service: the command line writes the files.
+    /// The connection string of the target without its password, `archive` or `dbpath`. Dumps in a directory or a file
+    /// are archives for the service: the command line writes the files.
     pub to: String,
+    /// For data directories: the feature compatibility version at the point in time, such as `8.0`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_compatibility: Option<String>,
     /// For a whole sharded cluster: its replica sets, the config servers first. `base` then names the image of each of
     /// them in this order, and `base_at` is the earliest of their positions.
     #[serde(default)]

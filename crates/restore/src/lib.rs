@@ -6,6 +6,7 @@
 //! * [`naming`]: what is restored and under which name (pure).
 //! * [`accounts`]: which users and roles are restored; [`expiry`]: which collections delete documents by their age.
 //! * [`dump`]: mongodump's directory and archive formats.
+//! * [`dbpath`]: what a data directory gets.
 //! * [`timeseries`]: time-series collections as their users see them (pure).
 //! * [`load`]: restoring into a running MongoDB.
 //! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
@@ -13,6 +14,7 @@
 //! * [`past`]: queries, searches and comparisons without a restore, and rewinds.
 
 pub mod accounts;
+pub mod dbpath;
 mod definitions;
 pub mod dump;
 pub mod expiry;

@@ -50,7 +50,7 @@ async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Op
 }
 
 /// Text from the source without characters that a terminal would act on.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
         match c.is_control() {
@@ -62,7 +62,7 @@ fn printable(text: &str) -> String {
 }
 
 /// Text as one argument of a command that users paste into a shell.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     match text.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
         true => text.to_owned(),
         false => format!("'{}'", printable(text).replace('\'', r"'\''")),

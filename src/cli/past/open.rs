@@ -1,5 +1,8 @@
 //! `headwater open`: serves a point in time as a read-only MongoDB.
 
+mod mongod;
+mod process;
+
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,7 +18,7 @@ use headwater_config::quantity;
 use headwater_host::Host;
 use headwater_host::real::{TlsAcceptor, read_text};
 use headwater_model::{DeploymentName, readable};
-use headwater_protocol::admin::At;
+use headwater_protocol::admin::{At, Position};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::DefinitionsRequest;
 use headwater_wire::{Account, Catalog, Chunks, Daemon, Settings};
@@ -27,7 +30,8 @@ use zeroize::Zeroizing;
 
 use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
+use crate::cli::from_store::{FromStore, Wanted};
+use crate::cli::restore::{instant, pattern};
 use crate::cli::{complete, snapshot_id};
 use crate::output::{Format, print};
 use crate::restore_point::position_here;
@@ -40,6 +44,7 @@ const DEFAULT_PORT: u16 = 27100;
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater open shop --at 15:20
+  headwater open shop --at 15:20 --mongod --ns shop.orders
   headwater open shop --at -1h --listen 0.0.0.0:27100 --password-file pw --tls-cert cert.pem --tls-key key.pem\n")]
 pub struct Open {
     /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
@@ -67,11 +72,25 @@ pub struct Open {
     /// End after this time without a query
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = quantity::milliseconds)]
     idle_timeout: u64,
+    /// Serve it from a genuine mongod, which answers every query, on a temporary copy below TMPDIR [default: the mongod in PATH]
+    #[arg(long, value_name = "PATH", num_args = 0..=1, default_missing_value = "mongod")]
+    #[arg(conflicts_with_all = ["tls_cert", "max_read", "max_time"])]
+    mongod: Option<PathBuf>,
+    /// With --mongod: copy only these namespaces: db.coll, db.* or *; may be given several times
+    #[arg(long, alias = "ns-include", value_name = "PATTERN", value_parser = pattern, requires = "mongod")]
+    ns: Vec<String>,
     #[command(flatten)]
     limits: Limits,
+    #[command(flatten)]
+    from: FromStore,
 }
 
 impl Open {
+    /// The store that the command reads by itself, if it names one.
+    pub fn store(&self) -> Option<Wanted> {
+        self.from.wanted(self.source.as_ref().map(|named| &named.deployment))
+    }
+
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         self.check()?;
@@ -81,6 +100,10 @@ impl Open {
             .as_deref()
             .map(|file| account(&self.user, file, &host))
             .transpose()?;
+        let (account, password) = account.unzip();
+        if let Some(program) = &self.mongod {
+            return self.by_mongod(program, password, client, format).await;
+        }
         let tls = self
             .tls_cert
             .as_deref()
@@ -101,7 +124,7 @@ impl Open {
             deployment: source.deployment,
         });
         let catalog = Catalog::read(daemon.post("definitions", &opened).await?).await?;
-        self.announce(&name, address, &catalog, format)?;
+        self.announce(&name, &self.uri(address, None), catalog.at, &catalog.remarks, format)?;
 
         let idle_timeout = Duration::from_millis(self.idle_timeout);
         let settings = Settings {
@@ -123,6 +146,10 @@ impl Open {
     fn check(&self) -> Outcome {
         let is_protected = self.password_file.is_some() && self.tls_cert.is_some();
         match self.listen {
+            Some(address) if !address.ip().is_loopback() && self.mongod.is_some() => {
+                let failure = Failure::new(Exit::Usage, "--mongod listens on the loopback interface only");
+                Err(failure.help("leave --listen out, and forward the port with ssh"))
+            }
             Some(address) if !address.ip().is_loopback() && !is_protected => {
                 let message = format!("other machines can reach {address}, so it needs a login and TLS");
                 Err(Failure::new(Exit::Usage, message).help("give --password-file, --tls-cert and --tls-key"))
@@ -136,30 +163,36 @@ impl Open {
         readable::seconds(self.idle_timeout / 1000)
     }
 
-    /// Prints one line to standard output, which a script can wait for.
-    fn announce(&self, name: &str, address: SocketAddr, catalog: &Catalog, format: Format) -> Outcome {
-        let user = self
-            .password_file
-            .as_ref()
-            .map(|_| format!("{}@", utf8_percent_encode(&self.user, NON_ALPHANUMERIC)));
+    fn uri(&self, address: SocketAddr, password: Option<&str>) -> String {
+        let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let login = match (password, &self.password_file) {
+            (Some(password), _) => format!("{}:{}@", encoded(&self.user), encoded(password)),
+            (None, Some(_)) => format!("{}@", encoded(&self.user)),
+            (None, None) => String::new(),
+        };
         let options = if self.tls_cert.is_some() { "?tls=true" } else { "" };
-        let uri = format!("mongodb://{}{address}/{options}", user.unwrap_or_default());
+        format!("mongodb://{login}{address}/{options}")
+    }
+
+    /// Prints one line to standard output, which a script can wait for.
+    fn announce(&self, name: &str, uri: &str, at: Position, remarks: &[String], format: Format) -> Outcome {
         if format == Format::Json {
-            return print(&json!({ "uri": uri, "at": catalog.at, "remarks": catalog.remarks }).to_string());
+            return print(&json!({ "uri": uri, "at": at, "remarks": remarks }).to_string());
         }
-        for remark in &catalog.remarks {
+        for remark in remarks {
             eprintln!("warning: {}", printable(remark));
         }
-        eprintln!("{name} at {} is open, read-only.", position_here(catalog.at));
+        eprintln!("{name} at {} is open, read-only.", position_here(at));
         eprintln!(
             "It closes with Ctrl-C, or after {} without a query. Connect mongosh, Compass or mongodump to:",
             self.silence()
         );
-        print(&uri)
+        print(uri)
     }
 }
 
-fn account(user: &str, file: &Path, host: &Host) -> Outcome<Account> {
+/// The account for the password in a file, and that password.
+fn account(user: &str, file: &Path, host: &Host) -> Outcome<(Account, Zeroizing<String>)> {
     let unusable = |reason: &str| {
         Failure::new(
             Exit::Usage,
@@ -169,7 +202,9 @@ fn account(user: &str, file: &Path, host: &Host) -> Outcome<Account> {
     let password = Zeroizing::new(read_text(file).map_err(|e| unusable(&e.to_string()))?);
     let mut salt = [0; _];
     host.entropy.fill(&mut salt);
-    Account::new(user, password.trim_end_matches(['\r', '\n']), salt)
+    let password = password.trim_end_matches(['\r', '\n']);
+    Account::new(user, password, salt)
+        .map(|account| (account, password.to_owned().into()))
         .ok_or_else(|| unusable("it must be one line of printable text"))
 }
 

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use bytes::Bytes;
+use futures::channel::mpsc;
+use futures::{Stream, StreamExt, TryStreamExt};
 use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
-use headwater_protocol::admin::{Destination, RestoreRequest};
+use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
-use super::kept::{kept_lists, stored_request};
+use super::dbpath;
+use super::kept::{StoredRequest, kept_lists, stored_request};
 use super::open::source_of;
 use super::plan::plan_kept_at;
 use super::request::{chosen, selection};
@@ -31,7 +34,7 @@ const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Streams the archive of a restore. If it cannot be completed, the stream ends with an error.
 pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Result<ArchiveStream, Refusal> {
     let kept = stored_request(id, restore)?;
-    if kept.request.to != Destination::Archive {
+    if !kept.request.to.is_streamed() {
         return Err(Refusal::new(
             RefusalKind::Conflict,
             format!("restore {id} goes to a server, not to an archive"),
@@ -46,7 +49,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     let (set, restore) = (set.clone(), restore.clone());
     set.ctx.host.clone().spawn(async move {
         let skipped = Skipped::default();
-        let written = write_archive(&set, id, &restore, (&kept.request, &skipped), &writer).await;
+        let written = write_archive(&set, id, &restore, (&kept, &skipped), &writer).await;
         let (outcome, to_interrupt) = match written {
             Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
             Err(refused) => (Err(refused), Some(writer)),
@@ -86,16 +89,36 @@ async fn write_archive(
     set: &Arc<ReplicaSetContext>,
     id: u64,
     restore: &Restore,
-    (request, skipped): (&RestoreRequest, &Skipped),
+    (kept, skipped): (&StoredRequest, &Skipped),
     out: &ArchiveWriter,
 ) -> Result<(Vec<String>, Vec<String>), Refusal> {
-    let (source, version) = source_of(set, id, restore, skipped).await?;
-    let chosen = chosen(&*source, request).await?;
-    let (left_out, remarks) = (chosen.left_out.clone(), chosen.remarks.clone());
-    let mut chunks = std::pin::pin!(headwater_restore::dump::archive(source, chosen, &version));
+    let (left_out, remarks) = if let Destination::Dbpath(topology) = &kept.request.to {
+        let (sender, frames) = mpsc::channel(1);
+        let made = dbpath::send(set, (id, restore), (kept, topology), skipped, sender);
+        futures::future::try_join(made, forward(set, id, dbpath::with_pauses(frames).map(Ok), out))
+            .await?
+            .0
+    } else {
+        let (source, version) = source_of(set, id, restore, skipped).await?;
+        let chosen = chosen(&*source, &kept.request).await?;
+        let lists = (chosen.left_out.clone(), chosen.remarks.clone());
+        let chunks = headwater_restore::dump::archive(source, chosen, &version);
+        forward(set, id, chunks.map_err(Refusal::internal), out).await?;
+        lists
+    };
+    Ok((left_out, [skipped.warnings(), remarks].concat()))
+}
+
+/// Passes chunks to the reader, and reports the progress.
+async fn forward(
+    set: &ReplicaSetContext,
+    id: u64,
+    chunks: impl Stream<Item = Result<Bytes, Refusal>>,
+    out: &ArchiveWriter,
+) -> Result<(), Refusal> {
+    let mut chunks = std::pin::pin!(chunks);
     let (mut read, mut reported) = (0, Instant::now());
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(Refusal::internal)?;
+    while let Some(chunk) = chunks.try_next().await? {
         read += chunk.len() as u64;
         out.write(chunk).await.map_err(reader_closed)?;
         if reported.elapsed() >= REPORT_INTERVAL {
@@ -104,7 +127,7 @@ async fn write_archive(
             _ = update_progress(set, id, |progress| progress.done_bytes = read).await;
         }
     }
-    Ok((left_out, [skipped.warnings(), remarks].concat()))
+    Ok(())
 }
 
 fn reader_closed(_: ReaderClosed) -> Refusal {

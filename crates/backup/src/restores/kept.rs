@@ -3,7 +3,7 @@
 use headwater_cluster::restores::kept_remarks;
 use headwater_cluster::{Level, Restore};
 use headwater_model::limits;
-use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
+use headwater_protocol::admin::{RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use serde::{Deserialize, Serialize};
 
@@ -88,9 +88,9 @@ pub fn stored_request(id: u64, restore: &Restore) -> Result<StoredRequest, Refus
         .map_err(|e| Refusal::new(RefusalKind::Internal, format!("restore {id} cannot be read: {e}")))
 }
 
-/// Whether a restore goes to an archive. One whose request cannot be read does not: the Restore task ends it with an error.
+/// Whether a restore is streamed, as an archive is. One whose request cannot be read does not: the Restore task ends it with an error.
 pub fn is_to_archive(id: u64, restore: &Restore) -> bool {
-    stored_request(id, restore).is_ok_and(|kept| kept.request.to == Destination::Archive)
+    stored_request(id, restore).is_ok_and(|kept| kept.request.to.is_streamed())
 }
 
 #[cfg(test)]
@@ -102,6 +102,7 @@ mod tests {
     use headwater_protocol::admin::{At, PlannedNamespace};
 
     use super::*;
+    use headwater_protocol::admin::Destination;
 
     fn view(namespaces: Vec<PlannedNamespace>) -> RestorePlanView {
         RestorePlanView {
@@ -125,6 +126,7 @@ mod tests {
             unreachable: None,
             unchecked: Vec::new(),
             to: String::new(),
+            feature_compatibility: None,
             members: Vec::new(),
         }
     }

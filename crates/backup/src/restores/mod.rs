@@ -8,6 +8,7 @@
 //! - [`mod@request`]: which collections a request selects; [`mod@kept`]: how the control state stores it.
 //! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
+//! - [`mod@dbpath`]: the stream from which a command writes data directories.
 //! - [`mod@target`]: checks the target server before the restore.
 //! - [`mod@outlines`]: names, definitions and counts at an instant, cached for a while.
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
@@ -17,6 +18,7 @@
 mod archive;
 mod catalog;
 mod damage;
+mod dbpath;
 pub mod eras;
 mod history;
 mod inventory;
@@ -70,6 +72,7 @@ type Staleness<'a> = &'a (dyn Fn(Ts) -> Option<Behind> + Sync);
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
 fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
     let third = [
+        ("--to-dbpath", matches!(request.to, Destination::Dbpath(_))),
         ("--skip-damaged", request.skip_damaged),
         // Earlier nodes restore the settings whenever the patterns match them.
         ("--with-settings", request.with_settings && !request.include.is_empty()),
@@ -102,8 +105,8 @@ pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Memb
     let restore = set.ctx.control.state().restores.get(&id).cloned();
     let restore = restore.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("there is no restore {id}")))?;
     let request = stored_request(id, &restore)?.request;
-    if request.to == Destination::Archive {
-        let message = format!("restore {id} is an archive, which is sent whole or not at all: run its command again");
+    if request.to.is_streamed() {
+        let message = format!("restore {id} goes to files, which are sent whole or not at all: run its command again");
         return Err(Refusal::new(RefusalKind::Conflict, message));
     }
     replan_if_overtaken(async || {
@@ -260,8 +263,7 @@ async fn store(
 /// The restore that this one waits for. The restores of one replica set run one after the other.
 pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
     let to_a_server = |id: u64, restore: &Restore| {
-        restore.state == State::Running
-            && stored_request(id, restore).is_ok_and(|kept| kept.request.to != Destination::Archive)
+        restore.state == State::Running && stored_request(id, restore).is_ok_and(|kept| !kept.request.to.is_streamed())
     };
     let has_begun = |restore: &Restore| !restore.cursor_json.is_empty() || restore.error.is_some();
     let waiting = state

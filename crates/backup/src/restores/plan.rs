@@ -162,6 +162,7 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
         unreachable: None,
         unchecked: Vec::new(),
         to: shown(&request.to),
+        feature_compatibility: None,
         members: Vec::new(),
     };
     let outline = RestoreTarget { outline, chosen };
@@ -183,6 +184,7 @@ pub(super) fn shown(to: &Destination) -> String {
     match to {
         Destination::Uri(uri) => redact::uri(uri),
         Destination::Archive => "archive".to_owned(),
+        Destination::Dbpath(_) => "dbpath".to_owned(),
         Destination::Cluster(targets) => {
             let targets = targets
                 .iter()

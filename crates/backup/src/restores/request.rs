@@ -11,8 +11,11 @@ use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Accounts, Chosen, Item, Selection, choose};
 use headwater_restore::source::{Source, Views, views};
 
-/// The request's selection of names.
+/// Checks a request, and returns its selection of names.
 pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
+    if let Destination::Dbpath(topology) = &request.to {
+        headwater_restore::dbpath::check(topology).map_err(Refusal::invalid)?;
+    }
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
         .map_err(Refusal::invalid)?

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::dbpath;
 use headwater_restore::load::{LoadFault, Target, predict_faults, stray_database};
 use headwater_restore::naming::Chosen;
 
@@ -49,6 +50,7 @@ impl RestoreTarget {
     ) -> Result<(), Refusal> {
         let uri = match &request.to {
             Destination::Archive => return Ok(()),
+            Destination::Dbpath(_) => return Ok(dbpath::foresee(&*self.outline.source, &self.chosen, view).await?),
             Destination::Cluster(_) => {
                 let unchecked = "whether the members of the new cluster can be reached, and are fresh";
                 view.unchecked.push(unchecked.to_owned());

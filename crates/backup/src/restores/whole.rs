@@ -3,14 +3,13 @@
 //! The owner of the config servers carries out the restore, and reads the other members from the stores. The control
 //! state keeps the images of all of them until the restore ends (`Restore.uses`).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use headwater_cluster::Restore;
 use headwater_model::Ts;
 use headwater_model::ids::CONFIG_SHARD;
-use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest};
+use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, Topology};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::expiry::expiring;
 use headwater_restore::materialize::Extent;
@@ -93,12 +92,22 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let at = cluster_time(members, &request.at).await?;
     let Instant { mut catalog, at, plans } = resolve(members, &at, &planner).await?;
     let (skipped, outlines) = (planner.skipped, planner.opened.into_inner());
-    if let Destination::Cluster(targets) = &request.to {
+    if let Some(targets) = &request.to.new_cluster() {
         check_targets(&catalog.routing, members.config.id.set(), targets)?;
     }
     let doubts = doubts(members, &request.at, &catalog);
     // The routing tables are read by now, where a loss is an error.
     catalog.config = as_requested(catalog.config, "", request, &skipped);
+    let share = match only_member(request, members) {
+        Some(only) => {
+            let shard = Owned::all(&catalog).into_iter().find(|shard| shard.shard() == only);
+            Some(match shard {
+                Some(shard) => namespaces(&chosen(&shard, request).await?),
+                None => Vec::new(),
+            })
+        }
+        None => None,
+    };
     let merged = Merged::new(catalog, Repeats::Unnoticed);
     let chosen = chosen(&merged, request).await?;
     let needed = chosen.items.iter().filter_map(Item::uuid);
@@ -107,10 +116,11 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     reject_incomplete(members, &plans, incomplete).await?;
     refuse_stray_database(request, &chosen)?;
     let mut view = view(members, request, &plans, &chosen).await?;
+    view.namespaces = share.unwrap_or(view.namespaces);
     let lost = outlines.iter().map(|(shard, outline)| (&**shard, &outline.lost[..]));
     view.lost = left_out(lost, &chosen, request, &skipped)?;
     view.remarks.splice(..0, doubts);
-    if !matches!(request.to, Destination::Cluster(_)) {
+    if request.to.new_cluster().is_none() {
         view.remarks.extend(needed.iter().flat_map(|one| one.uneven_indexes()));
     }
     if let ([only], [_]) = (&needed[..], &chosen.items[..])
@@ -176,14 +186,28 @@ async fn view(
         unreachable: None,
         unchecked: Vec::new(),
         to: shown(&request.to),
+        feature_compatibility: None,
         members: plans.iter().map(|(set, _)| set.id.clone()).collect(),
+    })
+}
+
+/// The only shard whose documents a request needs, if it writes the data directory of one member.
+fn only_member<'a>(request: &'a RestoreRequest, members: &Members) -> Option<&'a str> {
+    let Destination::Dbpath(Topology::Cluster(cluster)) = &request.to else {
+        return None;
+    };
+    let only = cluster.only.as_deref()?;
+    Some(if only == members.config.id.set() {
+        CONFIG_SHARD
+    } else {
+        only
     })
 }
 
 /// Refuses a selection for a new cluster, which is always restored whole.
 fn check(request: &RestoreRequest) -> Result<(), Refusal> {
     let partial = !(request.include.is_empty() && request.exclude.is_empty() && request.rename.is_empty());
-    if matches!(request.to, Destination::Cluster(_)) && partial {
+    if request.to.new_cluster().is_some() && partial {
         let message = "a new cluster is restored completely: omit the choice of namespaces and their new names, or restore \
                        to a replica set or a dump";
         return Err(Refusal::new(RefusalKind::Invalid, message));
@@ -192,7 +216,7 @@ fn check(request: &RestoreRequest) -> Result<(), Refusal> {
 }
 
 /// Checks that every member has a target, and every target is a member. A config shard has that of the config servers.
-fn check_targets(routing: &Routing, config: &str, targets: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<(), Refusal> {
     let members: Vec<&str> = [config]
         .into_iter()
         .chain(
@@ -203,12 +227,8 @@ fn check_targets(routing: &Routing, config: &str, targets: &BTreeMap<String, Str
                 .filter(|shard| *shard != CONFIG_SHARD),
         )
         .collect();
-    let missing: Vec<&str> = members.iter().copied().filter(|m| !targets.contains_key(*m)).collect();
-    let unknown: Vec<&str> = targets
-        .keys()
-        .map(String::as_str)
-        .filter(|t| !members.contains(t))
-        .collect();
+    let missing: Vec<&str> = members.iter().copied().filter(|m| !targets.contains(m)).collect();
+    let unknown: Vec<&str> = targets.iter().copied().filter(|t| !members.contains(t)).collect();
     let message = match (missing.as_slice(), unknown.as_slice()) {
         ([], []) => return Ok(()),
         ([], unknown) => format!(
@@ -238,6 +258,7 @@ struct Builder<'a> {
     scratch: Arc<dyn Blocks>,
     skipped: &'a Skipped,
     extent: Extent,
+    only: Option<&'a str>,
     /// That of the config servers.
     version: Mutex<String>,
 }
@@ -264,6 +285,7 @@ impl Opener for Builder<'_> {
                 *self.version.lock() = config.source_version().to_owned();
                 return Ok(Arc::new(config));
             }
+            (Need::Shard(shard, _), _) if self.only.is_some_and(|only| only != shard) => (shard, Extent::outline()),
             (Need::Shard(shard, _), extent) => (shard, extent.clone()),
             (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, Extent::Only(uuids & wanted)),
             (Need::Earlier(shard, uuids), _) => (shard, Extent::Only(uuids.clone())),
@@ -298,6 +320,7 @@ pub async fn open(
         scratch,
         skipped,
         extent: Extent::Everything,
+        only: only_member(request, &members),
         version: Mutex::default(),
     };
     if !selection(request)?.is_everything() {

@@ -292,7 +292,7 @@ pub(super) fn number(value: &Bson) -> Option<i64> {
 
 /// An index without what one server lists and another refuses: the namespace, which servers before 4.4 wrote into every
 /// index, and the collation `simple`, which servers from 9.0 on list for indexes of version 1.
-pub(super) fn compatible(index: &Document) -> Document {
+pub(crate) fn compatible(index: &Document) -> Document {
     let mut index = index.clone();
     index.remove("ns");
     if is_of_version_1(&index) {

@@ -22,7 +22,7 @@ pub(crate) fn release(version: &str) -> Option<Release> {
 
 /// What a target accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Features {
+pub(crate) struct Features {
     /// The release of the program, which decides about commands.
     program: Release,
     /// The feature compatibility version, which decides about options and storage.
@@ -48,7 +48,6 @@ impl Features {
         }
     }
 
-    #[cfg(test)]
     pub fn of_release(release: Release) -> Features {
         Features {
             program: release,

@@ -13,33 +13,35 @@ use crate::naming::{Item, Kind};
 use crate::source::{SourceFault, all_documents};
 use crate::timeseries;
 
+/// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
+pub(super) async fn all_but_rejected(
+    of: &Namespace,
+    indexes: Vec<Document>,
+    create: impl AsyncFn(&[Document]) -> Result<(), LoadFault>,
+    mut reject: impl FnMut(String, String),
+) -> Result<(), LoadFault> {
+    let mut waiting = vec![&indexes[..]];
+    while let Some(some @ [first, others @ ..]) = waiting.pop() {
+        match create(some).await {
+            Err(LoadFault::Definition { detail, .. }) if others.is_empty() => reject(index_of(first, of), detail),
+            // A search by halves needs few scans of the documents.
+            Err(LoadFault::Definition { .. }) => waiting.extend([&some[some.len() / 2..], &some[..some.len() / 2]]),
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
 impl Load<'_> {
     /// Builds all indexes of a collection in one scan of its documents, without those that the target refuses.
     pub(super) async fn indexes(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
         let is_wanted = |index: &&Document| !self.ledger.is_left_out(&index_of(index, &item.to));
-        let mut waiting = vec![making.indexes.iter().filter(is_wanted).cloned().collect::<Vec<_>>()];
-        while let Some(mut indexes) = waiting.pop() {
-            let refused = match self.create_indexes(&item.to, &making.name.coll, &indexes).await {
-                Err(LoadFault::Definition { detail, .. }) => detail,
-                other => {
-                    other?;
-                    continue;
-                }
-            };
-            // Search for the refused index by halves, which needs few scans of the documents.
-            let rest = indexes.split_off(indexes.len() / 2);
-            match (indexes.is_empty(), rest.as_slice()) {
-                (true, [index]) => self.ledger.leave_out(index_of(index, &item.to), refused),
-                _ => waiting.extend([rest, indexes]),
-            }
-        }
-        Ok(())
+        let indexes = making.indexes.iter().filter(is_wanted).cloned().collect();
+        let create = async |some: &[Document]| self.create_indexes(&item.to, &making.name.coll, some).await;
+        all_but_rejected(&item.to, indexes, create, |what, why| self.ledger.leave_out(what, why)).await
     }
 
     async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: &[Document]) -> Result<(), LoadFault> {
-        if indexes.is_empty() {
-            return Ok(());
-        }
         let specs: Vec<_> = indexes.iter().cloned().map(Bson::Document).collect();
         let mut command = doc! { "createIndexes": coll, "indexes": specs, "writeConcern": majority() };
         if self.survey.about.in_a_set {

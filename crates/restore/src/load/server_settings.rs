@@ -12,9 +12,9 @@ use crate::definitions;
 use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use crate::source::{Source, SourceFault, all_documents};
 
-const PARAMETERS: &str = "clusterParameters";
+pub(crate) const PARAMETERS: &str = "clusterParameters";
 /// Cluster parameters that record the state of a sharded cluster, and that no user sets.
-const INTERNAL: [&str; 2] = ["shardedClusterCardinalityForDirectConns", "addOrRemoveShardInProgress"];
+pub(crate) const INTERNAL: [&str; 2] = ["shardedClusterCardinalityForDirectConns", "addOrRemoveShardInProgress"];
 
 /// One setting.
 struct Setting {
@@ -78,7 +78,7 @@ fn upsert(collection: &str, row: Document) -> Document {
 }
 
 /// Why a setting would stop the writes of a target with so many members. Servers do not check that.
-fn unsatisfiable(command: &Document, members: usize) -> Option<String> {
+pub(crate) fn unsatisfiable(command: &Document, members: usize) -> Option<String> {
     let wanted = command
         .get_document("defaultWriteConcern")
         .ok()?
@@ -88,7 +88,8 @@ fn unsatisfiable(command: &Document, members: usize) -> Option<String> {
     (wanted > members.max(1) as i64).then_some(why)
 }
 
-async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceFault> {
+/// The documents of a small collection; none if it does not exist.
+pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceFault> {
     let Some(found) = source.collections().into_iter().find(|one| one.namespace == *name) else {
         return Ok(Vec::new());
     };

@@ -19,8 +19,8 @@
 
 mod cluster;
 mod freshness;
-mod settle;
-mod tables;
+pub(crate) mod settle;
+pub(crate) mod tables;
 
 use std::collections::BTreeMap;
 
@@ -233,7 +233,7 @@ fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadFault> {
 /// Writes the identity of each shard, which makes it join the cluster.
 async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
     for (name, target) in &new.shards {
-        let identity = identity(name, members);
+        let identity = identity(name, &members.cluster_id, &members.config.connection_string());
         // The role `restore` may insert here, but not update. An identity that exists is that of an earlier attempt.
         let command = doc! { "insert": "system.version", "documents": [identity], "writeConcern": majority() };
         let reply = target.run("admin", &command).await?;
@@ -245,11 +245,9 @@ async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
     Ok(())
 }
 
-fn identity(shard: &str, members: &Members) -> Document {
-    doc! {
-        "_id": "shardIdentity", "shardName": shard, "clusterId": members.cluster_id.clone(),
-        "configsvrConnectionString": members.config.connection_string(),
-    }
+/// The document of `admin.system.version` by which a shard finds its cluster.
+pub(crate) fn identity(shard: &str, cluster_id: &bson::Bson, config: &str) -> Document {
+    doc! { "_id": "shardIdentity", "shardName": shard, "clusterId": cluster_id, "configsvrConnectionString": config }
 }
 
 /// Checks that all members have one feature compatibility version, that every shard has its identity, and that the config

@@ -10,7 +10,11 @@ use crate::load::target::{code, error_code, majority};
 use crate::load::{LoadFault, Target};
 
 /// The cluster parameter that `addShard` sets with the second shard.
-const CARDINALITY: &str = "shardedClusterCardinalityForDirectConns";
+pub(crate) const CARDINALITY: &str = "shardedClusterCardinalityForDirectConns";
+
+/// The remark for a new cluster whose history of placements is not filled.
+pub(crate) const NO_PLACEMENT_HISTORY: &str = "change streams of the new cluster ask every shard, because config.placementHistory \
+     is empty: run on a mongos db.adminCommand({ resetPlacementHistory: 1 })";
 
 /// Records on every member that the cluster has several shards. Without that, shards from 8.0 on move no chunks. No
 /// command lets a user set this parameter, so its row is written.
@@ -68,9 +72,5 @@ pub(super) async fn fill_placement_history(config: &Target) -> Option<String> {
     let refusal = config.try_run("admin", &command).await.err()?;
     // Servers before 7.0 have no such table. 8.3 refuses the command to everyone.
     let is_unneeded = |code| [code::COMMAND_NOT_FOUND, code::COMMAND_NOT_SUPPORTED].contains(&code);
-    (!error_code(&refusal).is_some_and(is_unneeded)).then(|| {
-        "change streams of the new cluster ask every shard, because config.placementHistory is empty: run on a mongos \
-         db.adminCommand({ resetPlacementHistory: 1 })"
-            .to_owned()
-    })
+    (!error_code(&refusal).is_some_and(is_unneeded)).then(|| NO_PLACEMENT_HISTORY.to_owned())
 }

@@ -1,10 +1,12 @@
-//! Writes the routing tables of the new cluster.
+//! The routing tables of a new cluster.
 
 use std::collections::BTreeMap;
 
+use async_trait::async_trait;
 use bson::Document;
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace};
+use parking_lot::Mutex;
 
 use super::Members;
 use crate::definitions;
@@ -13,11 +15,11 @@ use crate::load::features::{Release, release};
 use crate::load::{LoadFault, Target, batch, documents::duplicates};
 use crate::routing::catalog::Catalog;
 use crate::routing::{is_copy_of_resharding, uuid_in};
-use crate::source::{Source, SourceFault, rows_by_name};
+use crate::source::{Row, Rows, Source, SourceFault, rows_by_name};
 
 /// The tables in the order of writing. Shards come last, because only then the tables are complete. Servers create everything
 /// else in `config` themselves.
-const TABLES: [&str; 6] = ["databases", "collections", "chunks", "tags", "settings", "shards"];
+pub(crate) const TABLES: [&str; 6] = ["databases", "collections", "chunks", "tags", "settings", "shards"];
 
 /// The tables with documents about single collections.
 const OF_COLLECTIONS: [&str; 3] = ["collections", "chunks", "tags"];
@@ -28,50 +30,61 @@ pub(super) async fn write(
     to: &Target,
     members: &Members,
 ) -> Result<Vec<String>, LoadFault> {
-    let rows = catalog
-        .routing
-        .rows()
-        .filter(|(name, _)| catalog.collections.contains_key(name));
-    let mut change = Change {
-        hosts: &|shard| members.shards.get(shard).map(super::Member::connection_string),
-        release: release(&members.config.version).unwrap_or_default(),
-        rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
-        takes: Box::new(|_| true),
-        remarks: Vec::new(),
-    };
+    let hosts = members
+        .shards
+        .iter()
+        .map(|(shard, member)| (shard.clone(), member.connection_string()));
+    let change = Change::new(
+        catalog,
+        hosts.collect(),
+        release(&members.config.version).unwrap_or_default(),
+    );
     for table in TABLES {
-        change.takes = Box::new(|name| !catalog.held.contains_key(name));
-        copy(&*catalog.config, table, &mut change, to).await?;
-        for (held, earlier) in catalog.held.iter().filter(|_| OF_COLLECTIONS.contains(&table)) {
-            change.takes = Box::new(move |name| name == held);
-            copy(&**earlier, table, &mut change, to).await?;
+        let mut rows = change.table(catalog, table).await?;
+        while let batch @ [_, ..] = &rows.next_batch().await?[..] {
+            let documents: Vec<Bytes> = batch.iter().map(|row| row.doc.clone()).collect();
+            insert(to, &rows.namespace, &documents).await?;
         }
     }
-    Ok(change.remarks)
+    Ok(change.remarks())
 }
 
-async fn copy(config: &dyn Source, table: &str, change: &mut Change<'_>, to: &Target) -> Result<(), LoadFault> {
-    let namespace = Namespace::new("config", table);
-    let Some(mut rows) = rows_by_name(config, &namespace).await? else {
-        return Ok(());
-    };
-    loop {
-        let rows = rows.next_batch().await?;
-        if rows.is_empty() {
-            return Ok(());
+/// One table of the new cluster.
+pub(crate) struct TableRows<'a> {
+    namespace: Namespace,
+    catalog: &'a Catalog<dyn Source>,
+    change: &'a Change,
+    /// The table of the instant, and for each held row that before its deletion.
+    parts: Vec<(Option<&'a Namespace>, Box<dyn Rows + 'a>)>,
+}
+
+#[async_trait]
+impl Rows for TableRows<'_> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+        let mut changed = Vec::new();
+        while let (true, Some((held, rows))) = (changed.is_empty(), self.parts.last_mut()) {
+            let (held, batch) = (*held, rows.next_batch().await?);
+            if batch.is_empty() {
+                self.parts.pop();
+            }
+            let takes = |name: &Namespace| held.map_or(!self.catalog.held.contains_key(name), |held| name == held);
+            let damaged = |detail: String| SourceFault::Document {
+                namespace: self.namespace.clone(),
+                detail,
+            };
+            for row in batch {
+                let document = definitions::decode(&row.doc).map_err(damaged)?;
+                if let Some(document) = self.change.changed(&self.namespace.coll, document, &takes) {
+                    let doc = definitions::encode(&document).map_err(damaged)?.into_bytes().into();
+                    changed.push(Row { doc, ..row });
+                }
+            }
         }
-        let changed: Result<Vec<_>, SourceFault> = rows
-            .iter()
-            .filter_map(|row| change.document(table, &row.doc, &namespace).transpose())
-            .collect();
-        insert(to, &namespace, &changed?).await?;
+        Ok(changed)
     }
 }
 
 async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadFault> {
-    if documents.is_empty() {
-        return Ok(());
-    }
     let refused = |detail| LoadFault::Refused {
         what: format!("documents of {namespace}"),
         detail,
@@ -83,43 +96,77 @@ async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Resu
     duplicates(&reply, true).map(drop).map_err(refused)
 }
 
-/// Adapts the documents to the new cluster. Pure.
-struct Change<'a> {
-    hosts: &'a (dyn Fn(&str) -> Option<String> + Sync),
+/// Whether the row, the chunks and the zones of a collection are taken from the tables that are being read.
+type Takes<'a> = &'a dyn Fn(&Namespace) -> bool;
+
+/// Adapts the documents to the new cluster.
+pub(crate) struct Change {
+    /// `SET/HOST,…` of each new shard.
+    hosts: BTreeMap<String, String>,
     /// The release of the new config servers.
     release: Release,
     /// The rows in force. Sessions and the collections that an operation is filling have none.
     rows: BTreeMap<CollectionUuid, Namespace>,
-    /// Whether the row, the chunks and the zones of a collection are taken from the tables that are being read.
-    takes: Box<dyn Fn(&Namespace) -> bool + Send + Sync + 'a>,
-    remarks: Vec<String>,
+    remarks: Mutex<Vec<String>>,
 }
 
-impl Change<'_> {
-    fn document(&mut self, table: &str, raw: &Bytes, namespace: &Namespace) -> Result<Option<Bytes>, SourceFault> {
-        let damaged = |detail: String| SourceFault::Document {
-            namespace: namespace.clone(),
-            detail,
-        };
-        let document = definitions::decode(raw).map_err(damaged)?;
-        match self.changed(table, document) {
-            None => Ok(None),
-            Some(changed) => {
-                let bytes = definitions::encode(&changed).map_err(damaged)?;
-                Ok(Some(bytes.into_bytes().into()))
-            }
+impl Change {
+    pub fn new(catalog: &Catalog<dyn Source>, hosts: BTreeMap<String, String>, release: Release) -> Change {
+        let rows = catalog
+            .routing
+            .rows()
+            .filter(|(name, _)| catalog.collections.contains_key(name));
+        Change {
+            hosts,
+            release,
+            rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
+            remarks: Mutex::default(),
         }
     }
 
+    /// Opens one of [`TABLES`].
+    pub async fn table<'a>(
+        &'a self,
+        catalog: &'a Catalog<dyn Source>,
+        table: &str,
+    ) -> Result<TableRows<'a>, SourceFault> {
+        let (namespace, mut parts) = (Namespace::new("config", table), Vec::new());
+        if OF_COLLECTIONS.contains(&table) {
+            for (held, earlier) in &catalog.held {
+                parts.extend(
+                    rows_by_name(&**earlier, &namespace)
+                        .await?
+                        .map(|rows| (Some(held), rows)),
+                );
+            }
+        }
+        parts.extend(
+            rows_by_name(&*catalog.config, &namespace)
+                .await?
+                .map(|rows| (None, rows)),
+        );
+        Ok(TableRows {
+            namespace,
+            catalog,
+            change: self,
+            parts,
+        })
+    }
+
+    /// What the user should know of the documents that were read.
+    pub fn remarks(&self) -> Vec<String> {
+        self.remarks.lock().clone()
+    }
+
     /// The document for the new cluster; `None` to leave it out.
-    fn changed(&mut self, table: &str, mut document: Document) -> Option<Document> {
+    fn changed(&self, table: &str, mut document: Document, takes: Takes<'_>) -> Option<Document> {
         match table {
             "shards" => {
-                let host = document.get_str("_id").ok().and_then(|shard| (self.hosts)(shard))?;
+                let host = document.get_str("_id").ok().and_then(|shard| self.hosts.get(shard))?;
                 document.insert("host", host);
                 Some(document)
             }
-            "collections" => self.collection(document),
+            "collections" => self.collection(document, takes),
             // Servers from 7.0 on split chunks only when they move them, and their validator refuses the old setting.
             "settings" if self.release >= (7, 0) && document.get_str("_id").is_ok_and(|id| id == "autosplit") => None,
             // Chunks name their collection before 5.0, and zones always.
@@ -127,25 +174,25 @@ impl Change<'_> {
                 let named = document.get_str("ns").ok().and_then(Namespace::parse);
                 let named = named.filter(|name| name.db != "config" && !is_copy_of_resharding(name));
                 let name = uuid_in(&document).map_or(named.as_ref(), |uuid| self.rows.get(&uuid))?;
-                (self.takes)(name).then_some(document)
+                takes(name).then_some(document)
             }
             _ => Some(document),
         }
     }
 
-    fn collection(&mut self, mut document: Document) -> Option<Document> {
-        let name = self.rows.get(&uuid_in(&document)?).filter(|name| (self.takes)(name))?;
+    fn collection(&self, mut document: Document, takes: Takes<'_>) -> Option<Document> {
+        let name = self.rows.get(&uuid_in(&document)?).filter(|name| takes(name))?;
         if document.get_str("_id").ok()? != name.to_string() {
             return None;
         }
         if document.remove("reshardingFields").is_some() {
             let key = document.get_document("key").ok()?;
-            self.remarks.push(format!(
+            self.remarks.lock().push(format!(
                 "a resharding of {name} was in progress and is not continued; its shard key is {key}"
             ));
         }
         if document.remove("allowMigrations").is_some() {
-            self.remarks.push(format!(
+            self.remarks.lock().push(format!(
                 "chunks of {name} may be moved again; at the source that was switched off"
             ));
         }
@@ -161,15 +208,14 @@ mod tests {
 
     #[test]
     fn tables_get_new_hosts_and_lose_what_servers_recreate() {
-        let hosts = |shard: &str| (shard == "sh0").then(|| "rs/new:1".to_owned());
+        let takes = |name: &Namespace| name.coll != "held";
         let mut change = Change {
-            hosts: &hosts,
+            hosts: [("sh0".to_owned(), "rs/new:1".to_owned())].into(),
             release: (6, 0),
             rows: [(1, "c"), (4, "r"), (5, "held")]
                 .map(|(n, name)| (CollectionUuid([n; 16]), Namespace::new("d", name)))
                 .into(),
-            takes: Box::new(|name| name.coll != "held"),
-            remarks: Vec::new(),
+            remarks: Mutex::default(),
         };
         let uuid = |n: u8| bson::Uuid::from_bytes([n; 16]);
         for (table, from, to) in [
@@ -223,14 +269,17 @@ mod tests {
                 Some(doc! { "_id": "balancer", "mode": "off" }),
             ),
         ] {
-            assert_eq!(change.changed(table, from.clone()), to, "{table} {from}");
+            assert_eq!(change.changed(table, from.clone(), &takes), to, "{table} {from}");
         }
-        assert_eq!(change.remarks.len(), 1, "{:?}", change.remarks);
+        assert_eq!(change.remarks().len(), 1, "{:?}", change.remarks);
         let autosplit = doc! { "_id": "autosplit", "enabled": false };
-        assert_eq!(change.changed("settings", autosplit.clone()), Some(autosplit.clone()));
+        assert_eq!(
+            change.changed("settings", autosplit.clone(), &takes),
+            Some(autosplit.clone())
+        );
         change.release = (7, 0);
-        assert_eq!(change.changed("settings", autosplit), None);
+        assert_eq!(change.changed("settings", autosplit, &takes), None);
         let balancer = doc! { "_id": "balancer", "mode": "off" };
-        assert_eq!(change.changed("settings", balancer.clone()), Some(balancer));
+        assert_eq!(change.changed("settings", balancer.clone(), &takes), Some(balancer));
     }
 }

@@ -95,8 +95,9 @@ impl Source for Merged {
             None => (0, None),
         };
         let parts = resolved.parts.iter().map(|part| (self.number(part), part));
-        let may_repeat = resolved.parts.len() > 1 && table.is_some_and(|table| !table.key.is_only_id());
-        if !may_repeat || matches!(self.repeats, Repeats::Unnoticed) {
+        // A data directory needs a clustered collection in the order of `_id`.
+        let needs_order = table.is_some_and(|table| !table.key.is_only_id()) || resolved.definition.is_clustered();
+        if resolved.parts.len() < 2 || !needs_order || matches!(self.repeats, Repeats::Unnoticed) {
             let left = parts.filter(|(number, _)| *number >= first);
             let left = left.map(|(number, part)| (number, part, after.clone().filter(|_| number == first)));
             let left = left.collect::<Vec<_>>().into_iter();

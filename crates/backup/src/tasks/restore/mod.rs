@@ -267,7 +267,9 @@ async fn carry_out(
     let begun = !restore.cursor_json.is_empty();
     let settings = |version: &str| load_settings(&kept.request, version, set.ctx.control.state().level);
     let ended = match &kept.request.to {
-        Destination::Archive => return Err(RestoreError::Final("it has no server to go to".into())),
+        Destination::Archive | Destination::Dbpath(_) => {
+            return Err(RestoreError::Final("it has no server to go to".into()));
+        }
         Destination::Uri(uri) => {
             let (source, version) = source_of(&set, id, &restore, &reporter.skipped).await?;
             let chosen = chosen(&*source, &kept.request).await?;

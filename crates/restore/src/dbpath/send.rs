@@ -1,0 +1,169 @@
+//! Sends the collections of directories, one after the other.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::channel::mpsc;
+use futures::future::try_join_all;
+use futures::{SinkExt, Stream, StreamExt};
+use headwater_dbpath::stream::{self, Batcher, Directory};
+use headwater_dbpath::{Definition, Seed};
+use headwater_protocol::admin::{Position, Topology};
+use headwater_protocol::agent::Refusal;
+
+use super::contents::{Compatibility, Contents, Documents};
+use crate::accounts::is_given;
+use crate::naming::{Chosen, Item};
+use crate::source::{Row, Rows, Source, SourceFault};
+
+/// Collections whose first documents are read at once, so that small ones do not each wait for a bucket. A capped one
+/// holds up to 64 MiB.
+const OPENED_AT_ONCE: usize = 4;
+/// A replay of the oplog may take longer than a command or a proxy waits in silence, which is a minute or two.
+const PAUSE_AFTER: Duration = Duration::from_secs(15);
+
+/// Where frames go.
+pub type Frames = mpsc::Sender<Bytes>;
+
+/// The frames, and a sign of life whenever there was none for a while.
+pub fn with_pauses(frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
+    futures::stream::unfold(frames, |mut frames| async {
+        let next = tokio::time::timeout(PAUSE_AFTER, frames.next()).await;
+        Some((next.unwrap_or_else(|_| Some(stream::pause()))?, frames))
+    })
+}
+
+/// Makes the stream of one restore.
+pub struct Sender {
+    frames: Frames,
+    pub(super) at: Position,
+    left_out: Vec<String>,
+    pub(super) remarks: Vec<String>,
+}
+
+/// A collection whose first documents are read.
+struct Opened<'a> {
+    definition: Definition,
+    batch: Vec<Row>,
+    rest: Option<Box<dyn Rows + 'a>>,
+    /// Of these, only some documents are sent.
+    accounts: Option<&'a Item>,
+}
+
+async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened<'_>, SourceFault> {
+    let (mut batch, mut accounts) = (Vec::new(), None);
+    let mut rest: Option<Box<dyn Rows>> = match documents {
+        Documents::Item(source, item) => {
+            accounts = item.is_account().then_some(item);
+            Some(source.rows(definition.uuid, None).await?)
+        }
+        Documents::Table(rows) => Some(Box::new(rows)),
+        Documents::Made(made) => {
+            let row = |document: bson::RawDocumentBuf| Row {
+                key: Bytes::new(),
+                doc: document.into_bytes().into(),
+            };
+            batch.extend(made.into_iter().map(row));
+            None
+        }
+    };
+    if let Some(rest) = &mut rest {
+        batch = rest.next_batch().await?;
+    }
+    Ok(Opened {
+        definition,
+        batch,
+        rest,
+        accounts,
+    })
+}
+
+impl Opened<'_> {
+    /// Empties the batch, and returns the frames that it has filled.
+    fn frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
+        let is_sent = |row: &Row| self.accounts.is_none_or(|item| is_given(item, &row.doc));
+        self.batch
+            .drain(..)
+            .filter(is_sent)
+            .filter_map(|row| batcher.push(&row.doc))
+            .collect()
+    }
+}
+
+impl Sender {
+    /// Begins the stream of a point in time.
+    pub fn new(frames: Frames, at: Position) -> Sender {
+        Sender {
+            frames,
+            at,
+            left_out: Vec::new(),
+            remarks: Vec::new(),
+        }
+    }
+
+    /// Sends the directory of a standalone server or of a replica set.
+    pub async fn single(&mut self, source: &dyn Source, chosen: &Chosen, topology: &Topology) -> Result<(), Refusal> {
+        let seed = match topology {
+            Topology::ReplicaSet(set) => Some(Seed {
+                name: set.name.clone(),
+                members: set.hosts.clone(),
+                is_config: false,
+            }),
+            _ => None,
+        };
+        let compatibility = Compatibility::of(source).await?;
+        let mut contents = Contents::new(seed, &compatibility)?;
+        contents.add_chosen(source, chosen, &|_| true).await?;
+        self.remarks.extend_from_slice(&chosen.remarks);
+        self.directory(contents).await
+    }
+
+    pub(super) async fn directory(&mut self, contents: Contents<'_>) -> Result<(), Refusal> {
+        self.left_out.extend(contents.left_out);
+        let directory = Directory {
+            compatibility: contents.compatibility.text.clone(),
+            at: (self.at.t, self.at.i),
+            seed: contents.seed,
+        };
+        self.send(stream::directory(&directory).map_err(Refusal::internal)?)
+            .await?;
+        let mut waiting = contents.collections;
+        while !waiting.is_empty() {
+            let some = std::iter::from_fn(|| waiting.pop_first()).take(OPENED_AT_ONCE);
+            let some: Vec<_> = some
+                .map(|(_, (definition, documents))| open(definition, documents))
+                .collect();
+            for opened in try_join_all(some).await? {
+                self.collection(opened).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn collection(&mut self, mut opened: Opened<'_>) -> Result<(), Refusal> {
+        self.send(stream::collection(&opened.definition)).await?;
+        let mut batcher = Batcher::default();
+        while !opened.batch.is_empty() {
+            for frame in opened.frames(&mut batcher) {
+                self.send(frame).await?;
+            }
+            if let Some(rest) = &mut opened.rest {
+                opened.batch = rest.next_batch().await?;
+            }
+        }
+        match batcher.take() {
+            Some(frame) => self.send(frame).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn send(&mut self, frame: Bytes) -> Result<(), Refusal> {
+        self.frames.send(frame).await.map_err(Refusal::internal)
+    }
+
+    /// Ends the stream. Returns what is left out, and the remarks for the user.
+    pub async fn finish(mut self) -> Result<(Vec<String>, Vec<String>), Refusal> {
+        self.send(stream::end()).await?;
+        Ok((self.left_out, self.remarks))
+    }
+}

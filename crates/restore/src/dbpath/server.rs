@@ -1,0 +1,61 @@
+//! The work on a server that has started on a directory.
+
+use bson::{RawDocumentBuf, doc};
+use headwater_dbpath::{Definition, Error};
+use headwater_oplog::raw::split_document;
+
+use crate::definitions;
+use crate::load::{LoadFault, Target};
+use crate::naming::{Chosen, Selection, choose};
+use crate::source::PointInTimeCollection;
+
+pub(super) fn collection_of(definition: Definition) -> Result<PointInTimeCollection, Error> {
+    let decoded = |raw: &RawDocumentBuf| definitions::decode(raw.as_bytes()).map_err(Error::Bson);
+    Ok(PointInTimeCollection {
+        namespace: definition.namespace,
+        uuid: definition.uuid,
+        options: decoded(&definition.options)?,
+        indexes: definition.indexes.iter().map(decoded).collect::<Result<_, _>>()?,
+        documents: 0,
+        bytes: 0,
+        is_estimate: false,
+    })
+}
+
+/// Reads the file [`headwater_dbpath::PENDING_INDEXES`], for [`crate::load::build_indexes`].
+pub fn pending_indexes(mut file: &[u8]) -> Result<Chosen, Error> {
+    let mut collections = Vec::new();
+    while !file.is_empty() {
+        let (definition, rest) = split_document(file)?;
+        collections.push(collection_of(Definition::decode(definition)?)?);
+        file = rest;
+    }
+    choose(collections, Vec::new(), &Selection::default()).map_err(|e| Error::Bson(e.to_string()))
+}
+
+/// Creates a user who can read all data and the state of the server, and change nothing. Then the server makes a checkpoint,
+/// so that it can be killed.
+pub async fn create_reader(target: &Target, user: &str, password: &str) -> Result<(), LoadFault> {
+    let command = doc! { "createUser": user, "pwd": password, "roles": ["readAnyDatabase", "clusterMonitor"] };
+    target.run("admin", &command).await?;
+    target.run("admin", &doc! { "fsync": 1 }).await.map(drop)
+}
+
+/// How many queries the server has begun, and whether one runs.
+pub async fn queries(target: &Target) -> Result<(i64, bool), LoadFault> {
+    const READS: [&str; 6] = ["find", "getMore", "aggregate", "count", "distinct", "mapReduce"];
+    let status = target.run("admin", &doc! { "serverStatus": 1 }).await?;
+    let commands = status
+        .get_document("metrics")
+        .and_then(|metrics| metrics.get_document("commands"))
+        .ok();
+    let total = |name: &&str| commands?.get_document(name).ok()?.get_i64("total").ok();
+    let is_read = READS
+        .map(|name| doc! { format!("command.{name}"): { "$exists": true } })
+        .to_vec();
+    let running = target.run("admin", &doc! { "currentOp": 1, "$or": is_read }).await?;
+    Ok((
+        READS.iter().filter_map(total).sum(),
+        running.get_array("inprog").is_ok_and(|all| !all.is_empty()),
+    ))
+}

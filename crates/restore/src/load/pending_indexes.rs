@@ -1,0 +1,45 @@
+//! Builds the indexes that a data directory lacks, on a server that runs on it.
+
+use bson::doc;
+
+use super::create::making;
+use super::features::Features;
+use super::target::majority;
+use super::{LoadFault, Target};
+use crate::naming::Chosen;
+
+/// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `begins` hears the name of each
+/// collection. Returns what the server has rejected. A second call changes nothing.
+pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&str)) -> Result<Vec<String>, LoadFault> {
+    let features = Features::of(&target.about().await?);
+    // On the wrong server, `createIndexes` would create the collections.
+    for item in &chosen.items {
+        let name = item.to_data();
+        let found = target.there(&name.db, &[&name.coll]).await?;
+        if found.first().and_then(|one| one.uuid.clone()) != item.uuid().map(|uuid| uuid.to_string()) {
+            return Err(LoadFault::Unfit {
+                target: target.shown().to_owned(),
+                why: format!(
+                    "it lacks the restored {}; name the server that runs on the directory",
+                    item.to
+                ),
+            });
+        }
+    }
+    let mut left_out = Vec::new();
+    for item in &chosen.items {
+        let (to, plan) = (&item.to, making(item, &item.to, features));
+        left_out.extend(plan.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
+        begins(&to.to_string());
+        let create = async |indexes: &[bson::Document]| {
+            let command = doc! { "createIndexes": &to.coll, "indexes": indexes, "writeConcern": majority() };
+            let reply = target.try_run(&to.db, &command).await;
+            reply
+                .map(drop)
+                .map_err(|e| target.definition_fault(&format!("createIndexes of {to}"), &e))
+        };
+        let reject = |what, why| left_out.push(format!("{what}: {why}"));
+        super::finish::all_but_rejected(to, plan.indexes, create, reject).await?;
+    }
+    Ok(left_out)
+}

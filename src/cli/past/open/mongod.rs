@@ -1,0 +1,189 @@
+//! `headwater open --mongod`: serves a point in time from a genuine server.
+//!
+//! The server starts twice: on a private socket, to build indexes and create the reader, and then on its port with logins.
+//! So no other user of the machine ever finds it open.
+
+use std::path::Path;
+use std::time::Duration;
+
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Outcome, file_fault};
+use headwater_dbpath::{Builder, Compressor, Options, servers_for};
+use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, RestoreView, Topology};
+use headwater_restore::dbpath::{Spool, create_reader, queries};
+use headwater_restore::load::Target;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use super::process::Mongod;
+use super::{Open, listen};
+use crate::cli::deployment_name::Named;
+use crate::cli::progress::Progress;
+use crate::cli::restore::receive::{Directories, check_space, consume};
+use crate::cli::restore::{self, build_pending, server_failure};
+use crate::cli::snapshot_id;
+use crate::output::Format;
+use crate::signals::stop_or_hangup;
+
+/// As many as a load uses.
+const CONNECTIONS: u32 = 16;
+
+impl Open {
+    /// Runs the command. Without a password, the printed address has a random one.
+    pub(super) async fn by_mongod(
+        &self,
+        program: &Path,
+        password: Option<Zeroizing<String>>,
+        client: &Client,
+        format: Format,
+    ) -> Outcome {
+        let mut mongod = Mongod::find(program).await?;
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.serve(&mut mongod, password, client, format) => outcome,
+            () = stop_or_hangup() => Ok(()),
+        };
+        mongod.kill().await;
+        outcome
+    }
+
+    async fn serve(
+        &self,
+        mongod: &mut Mongod,
+        password: Option<Zeroizing<String>>,
+        client: &Client,
+        format: Format,
+    ) -> Outcome {
+        let (reserved, address) = listen(self.listen).await?;
+        let source = Named::or_only(client, self.source.clone()).await?;
+        let at: At = snapshot_id::of_instant(client, &source.deployment, self.at.clone()).await?;
+        let request = RestoreRequest {
+            replica_set: source.member.clone(),
+            include: self.ns.clone(),
+            ..RestoreRequest::everything(at, Destination::Dbpath(Topology::Standalone))
+        };
+        let plan = restore::plan(client, &source, &request).await?;
+        let help = "set TMPDIR to a directory on a larger disk, or choose collections with --ns";
+        check_space(&std::env::temp_dir(), &plan).map_err(|failure| failure.help(help))?;
+        let start = async || restore::start(client, &source, request.clone(), &plan).await;
+        let (target, left_out) = match written(mongod, client, &plan, start).await? {
+            Some(filled) => filled,
+            None => loaded(mongod, client, &start().await?).await?,
+        };
+
+        let is_random = password.is_none();
+        let password = password.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()).into());
+        create_reader(&target, &self.user, &password)
+            .await
+            .map_err(server_failure)?;
+        drop((target, reserved));
+        mongod.kill().await;
+        let (ip, port) = (address.ip().to_string(), address.port().to_string());
+        mongod
+            .start(&["--auth", "--ipv6", "--bind_ip", &ip, "--port", &port])
+            .await?;
+
+        let left_out = left_out.iter().map(|line| format!("left out: {line}"));
+        let warnings: Vec<String> = plan.behind.iter().map(ToString::to_string).chain(left_out).collect();
+        let uri = self.uri(address, is_random.then_some(&password));
+        self.announce(source.deployment.as_str(), &uri, plan.at, &warnings, format)?;
+        let reader = connect(&self.uri(address, Some(&password))).await?;
+        tokio::select! {
+            failure = mongod.ended() => return Err(failure),
+            idle = until_idle(&reader, Duration::from_millis(self.idle_timeout)) => idle?,
+        }
+        eprintln!("Closed after {} without a query.", self.silence());
+        Ok(())
+    }
+}
+
+async fn connect(uri: &str) -> Outcome<Target> {
+    Target::new(uri, CONNECTIONS).await.map_err(server_failure)
+}
+
+/// The running server with all data, and what it lacks.
+type Filled = (Target, Vec<String>);
+
+/// Starts the server on a written directory; `None` if that is not possible for this server or these data.
+async fn written(
+    mongod: &mut Mongod,
+    client: &Client,
+    plan: &RestorePlanView,
+    start: impl AsyncFn() -> Outcome<RestoreView>,
+) -> Outcome<Option<Filled>> {
+    let instead = |why: &str| {
+        eprintln!("note: {why}; the data are loaded through the server, which takes longer");
+        Ok(None)
+    };
+    let (compatibility, release) = (
+        plan.feature_compatibility.as_deref().unwrap_or_default(),
+        mongod.release.as_str(),
+    );
+    if !servers_for(compatibility).is_ok_and(|servers| servers.contains(&release)) {
+        return instead(&format!(
+            "no directory is written for mongod {release} if the feature compatibility version is {compatibility}"
+        ));
+    }
+    let directories = Directories {
+        root: mongod.data(),
+        paths: [(String::new(), mongod.data())].into(),
+        options: Options {
+            compressor: Compressor::Snappy,
+            oplog_bytes: 0,
+        },
+        checks_space: false,
+    };
+    let (done, written) = match directories.receive(client, &start().await?).await {
+        Err(failure) if failure.exit == Exit::Conflict => return instead(&failure.message),
+        received => received?,
+    };
+    let target = match mongod.start_privately().await {
+        Err(_) if written.iter().any(|one| !one.collation_versions.is_empty()) => {
+            return instead("mongod does not start, probably since it has another version of the collations");
+        }
+        uri => connect(&uri?).await?,
+    };
+    let mut left_out = [done.left_out, build_pending(&mongod.data(), &target).await?].concat();
+    let impossible = written
+        .iter()
+        .flat_map(|one| &one.unwritten_indexes)
+        .filter(|index| index.built_by == Builder::Nobody);
+    left_out.extend(impossible.map(|index| format!("index {} of {}: {}", index.name, index.namespace, index.reason)));
+    Ok(Some((target, left_out)))
+}
+
+/// Starts the server empty, and inserts the data.
+async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
+    let temporary = std::env::temp_dir();
+    let file = tempfile::tempfile().map_err(|e| file_fault("make a file in", &temporary, &e))?;
+    mongod.empty()?;
+    let (done, spool) = consume(client, started, &temporary, |pieces, watch| {
+        Spool::fill(file, pieces, watch)
+    })
+    .await?;
+    let (target, progress) = (
+        connect(&mongod.start_privately().await?).await?,
+        Mutex::new(Progress::start()),
+    );
+    let left_out = spool
+        .load(&target, &|step, bytes| {
+            progress.lock().show(step, bytes, started.bytes_total)
+        })
+        .await;
+    progress.into_inner().end();
+    Ok((target, [done.left_out, left_out.map_err(server_failure)?].concat()))
+}
+
+async fn until_idle(server: &Target, timeout: Duration) -> Outcome {
+    let (mut known, mut since) = (0, Instant::now());
+    while since.elapsed() < timeout {
+        tokio::time::sleep(timeout / 10).await;
+        let (begun, is_busy) = queries(server).await.map_err(server_failure)?;
+        if is_busy || begun != known {
+            (known, since) = (begun, Instant::now());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! A mongod on a private temporary directory. Neither outlives the command.
+
+use std::ffi::OsStr;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The id of the line "Waiting for connections" in the log of a mongod.
+const READY: &str = r#""id":23016,"#;
+/// Its input ends with the command, even after `kill -9`. The lock file has the id of a running server.
+const CLEANER: &str = r#"read -r _; kill -9 $(cat "$0/data/mongod.lock") && sleep 1; rm -rf "$0""#;
+
+/// The server and its directory.
+pub struct Mongod {
+    program: PathBuf,
+    /// Such as `8.0`.
+    pub release: String,
+    server: Option<Child>,
+    directory: TempDir,
+    _cleaner: Child,
+}
+
+impl Mongod {
+    /// Asks the program for its version, and creates the directory.
+    pub async fn find(program: &Path) -> Outcome<Mongod> {
+        let program = if program.is_dir() && program != "mongod" {
+            program.join("mongod")
+        } else {
+            program.to_owned()
+        };
+        let unusable = |why: &str| {
+            let failure = Failure::new(
+                Exit::Usage,
+                format!("cannot run {} as mongod: {why}", program.display()),
+            );
+            failure.help("install the MongoDB server, or write --mongod=PATH")
+        };
+        let output = Command::new(&program)
+            .arg("--version")
+            .output()
+            .await
+            .map_err(|e| unusable(&e.to_string()))?;
+        let output = String::from_utf8_lossy(&output.stdout);
+        let (_, version) = output
+            .split_once("db version v")
+            .ok_or_else(|| unusable("it shows no version of MongoDB"))?;
+        let directory = tempfile::Builder::new()
+            .prefix("headwater-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir();
+        let directory = directory.map_err(|e| file_fault("make a directory in", &std::env::temp_dir(), &e))?;
+        let cleaner = Command::new("sh")
+            .args(["-c", CLEANER])
+            .arg(directory.path())
+            .process_group(0)
+            .kill_on_drop(true)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        Ok(Mongod {
+            _cleaner: cleaner.map_err(|e| file_fault("run", Path::new("sh"), &e))?,
+            release: version.split('.').take(2).collect::<Vec<_>>().join("."),
+            program,
+            server: None,
+            directory,
+        })
+    }
+
+    /// Its data directory.
+    pub fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    fn log(&self) -> PathBuf {
+        self.directory.path().join("mongod.log")
+    }
+
+    /// Makes the data directory an empty one.
+    pub fn empty(&self) -> Outcome {
+        // If it cannot be removed, it cannot be created either.
+        _ = fs::remove_dir_all(self.data());
+        fs::create_dir(self.data()).map_err(|e| file_fault("make", &self.data(), &e))
+    }
+
+    /// Starts it without logins, on a socket that only this user can reach. Returns its connection string.
+    pub async fn start_privately(&mut self) -> Outcome<String> {
+        let socket = self.directory.path().join("s.sock");
+        self.start(&[OsStr::new("--bind_ip"), socket.as_os_str()]).await?;
+        Ok(format!(
+            "mongodb://{}.sock",
+            utf8_percent_encode(&socket.with_extension("").to_string_lossy(), NON_ALPHANUMERIC)
+        ))
+    }
+
+    /// Starts it, and waits until it takes connections. That has no time limit, since it may build indexes first.
+    pub async fn start(&mut self, arguments: &[impl AsRef<OsStr>]) -> Outcome {
+        let spawn = || {
+            let log = File::create(self.log())?;
+            Command::new(&self.program)
+                .args(["--nounixsocket", "--quiet", "--setParameter", "ttlMonitorEnabled=false"])
+                .args(["--setParameter", "diagnosticDataCollectionEnabled=false"])
+                // Otherwise the server's own queries would count as those of a user.
+                .args(["--setParameter", "disableLogicalSessionCacheRefresh=true"])
+                .args(["--wiredTigerEngineConfigString", "log=(prealloc=false)", "--dbpath"])
+                .arg(self.data())
+                .args(arguments)
+                .process_group(0)
+                .kill_on_drop(true)
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                .spawn()
+        };
+        self.server = Some(spawn().map_err(|e| file_fault("run", &self.program, &e))?);
+        while !self.logged().contains(READY) {
+            if let Ok(failure) = tokio::time::timeout(LOOK_EVERY, self.ended()).await {
+                return Err(failure);
+            }
+        }
+        Ok(())
+    }
+
+    fn logged(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
+    }
+
+    /// Waits until the server ends, and tells why it did.
+    pub async fn ended(&mut self) -> Failure {
+        if let Some(server) = &mut self.server {
+            _ = server.wait().await;
+        }
+        let log = self.logged();
+        let is_error =
+            |line: &&str| !line.starts_with('{') || line.contains(r#""s":"F""#) || line.contains(r#""s":"E""#);
+        let why = log.lines().find(is_error).unwrap_or("its log has no error");
+        Failure::new(Exit::Failed, format!("mongod has ended: {why:.1000}"))
+    }
+
+    /// Ends the server at once.
+    pub async fn kill(&mut self) {
+        if let Some(mut server) = self.server.take() {
+            // It may have ended already.
+            _ = server.kill().await;
+        }
+    }
+}

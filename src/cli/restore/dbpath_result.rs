@@ -1,0 +1,221 @@
+//! The result of `restore --to-dbpath`: what the directories lack, and the commands that follow.
+
+use std::collections::BTreeSet;
+
+use headwater_dbpath::{Builder, Seed, Written};
+use headwater_model::Ts;
+use headwater_protocol::admin::{At, RestoreView, Topology};
+use headwater_protocol::redact;
+use serde::Serialize;
+
+use crate::cli::past::{printable, quoted};
+use crate::output::pairs;
+
+/// The version of ICU in MongoDB's own builds.
+const USUAL_ICU: &str = "57.1";
+
+/// A finished restore to data directories.
+#[derive(Serialize)]
+pub struct Done {
+    #[serde(flatten)]
+    pub restore: RestoreView,
+    directories: Vec<Written>,
+    /// The commands that write the directories of further hosts.
+    repeat: Vec<String>,
+    /// The commands that start the servers, in order.
+    start: Vec<Start>,
+    /// The command that builds the missing indexes.
+    build_indexes: Option<String>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Start {
+    /// Where it runs; `None` if that is free.
+    host: Option<String>,
+    command: String,
+}
+
+impl Done {
+    pub fn new(mut restore: RestoreView, mut directories: Vec<Written>, topology: &Topology, at: &At) -> Done {
+        directories.sort_by_key(|one| !one.replica_set.as_ref().is_some_and(|set| set.is_config));
+        restore.documents_done = directories.iter().map(|one| one.documents).sum();
+        restore.bytes_done = directories.iter().map(|one| one.bytes).sum();
+        let warnings = list_unwritten(&mut restore, &directories);
+        let is_cluster = matches!(topology, Topology::Cluster(_));
+        let mut start: Vec<Start> = directories.iter().flat_map(|one| starts(one, is_cluster)).collect();
+        let at = match at {
+            At::Snapshot(id) => format!("snapshot:{id}"),
+            _ => Ts::from(restore.plan.at).to_string(),
+        };
+        let arguments = std::env::args_os()
+            .skip(1)
+            .map(|argument| argument.to_string_lossy().into_owned());
+        let again = repeated(arguments, &at);
+        let (repeat, uri) = match topology {
+            Topology::Standalone => (Vec::new(), "mongodb://localhost:27017".to_owned()),
+            Topology::ReplicaSet(set) => (
+                Vec::from_iter((set.hosts.len() > 1).then_some(again)),
+                format!("mongodb://{}/?replicaSet={}", set.hosts.join(","), set.name),
+            ),
+            Topology::Cluster(cluster) => {
+                let config = cluster.hosts.get_key_value(restore.plan.replica_set.set());
+                start.extend(config.map(|(name, hosts)| Start {
+                    host: None,
+                    command: format!("mongos --configdb {}", quoted(&format!("{name}/{}", hosts.join(",")))),
+                }));
+                let repeat = cluster.hosts.keys().map(|name| format!("{again} --only-member {name}"));
+                (repeat.collect(), "mongodb://localhost:27017".to_owned())
+            }
+        };
+        let is_pending = |one: &&Written| {
+            one.unwritten_indexes
+                .iter()
+                .any(|index| index.built_by == Builder::Command)
+        };
+        let pending: Vec<String> = directories.iter().filter(is_pending).map(path).collect();
+        let build = format!(
+            "headwater build-indexes {} --to-uri {}",
+            pending.join(" "),
+            quoted(&uri)
+        );
+        Done {
+            restore,
+            directories,
+            repeat,
+            start,
+            build_indexes: (!pending.is_empty()).then_some(build),
+            warnings,
+        }
+    }
+
+    /// The lines after those of every restore.
+    pub fn text(&self) -> String {
+        let servers = self
+            .directories
+            .first()
+            .map(|one| one.servers.join(" or "))
+            .unwrap_or_default();
+        let mut lines = vec![(
+            "servers",
+            format!("MongoDB {servers}, run by the owner of the files, with your settings for logins and TLS"),
+        )];
+        if !self.repeat.is_empty() {
+            lines.push((
+                "other hosts",
+                "get a copy of their directory before any server starts on it, or run".to_owned(),
+            ));
+            lines.extend(self.repeat.iter().map(|command| ("", command.clone())));
+        }
+        lines.extend(self.start.iter().map(|Start { host, command }| match host {
+            Some(host) => ("start", format!("{command}  # on {host}")),
+            None => ("start", command.clone()),
+        }));
+        lines.extend(self.build_indexes.iter().map(|command| ("then", command.clone())));
+        lines.extend(self.warnings.iter().map(|warning| ("warning", warning.clone())));
+        format!("\n\n{}", pairs(&lines))
+    }
+}
+
+/// Adds the indexes that were not written to the lists of a restore. Returns the warnings.
+fn list_unwritten(restore: &mut RestoreView, directories: &[Written]) -> Vec<String> {
+    let (mut warnings, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    for index in directories.iter().flat_map(|one| &one.unwritten_indexes) {
+        let name = printable(&format!("index {} of {}", index.name, index.namespace));
+        let (list, fix) = match index.built_by {
+            Builder::Start => (&mut restore.remarks, "the server builds it during its first start"),
+            Builder::Members => (&mut restore.remarks, "the members build it after their start"),
+            Builder::Command => (&mut restore.left_out, "`headwater build-indexes` builds it"),
+            Builder::Nobody => (&mut restore.left_out, "remove the duplicates, and create it"),
+        };
+        let line = format!("{name}: {}; {fix}", index.reason);
+        // Each shard reports it.
+        if seen.insert(line.clone()) {
+            list.push(line);
+        }
+        if index.unique {
+            warnings.insert(format!(
+                "the unique {name} rejects no duplicates until it is built: keep applications away"
+            ));
+        }
+    }
+    let unusual = directories
+        .iter()
+        .flat_map(|one| &one.collation_versions)
+        .filter(|version| *version != USUAL_ICU);
+    warnings.extend(unusual.map(|version| {
+        format!(
+            "the collations need a mongod with ICU {}, as the source had; MongoDB's own builds have {USUAL_ICU}",
+            printable(version)
+        )
+    }));
+    warnings.into_iter().collect()
+}
+
+fn path(directory: &Written) -> String {
+    quoted(&directory.path.to_string_lossy())
+}
+
+fn starts(directory: &Written, is_cluster: bool) -> Vec<Start> {
+    let command = format!("mongod --dbpath {}", path(directory));
+    let Some(Seed {
+        name,
+        members,
+        is_config,
+    }) = &directory.replica_set
+    else {
+        return vec![Start { host: None, command }];
+    };
+    let role = match (is_config, is_cluster) {
+        (true, _) => " --configsvr",
+        (_, true) => " --shardsvr",
+        _ => "",
+    };
+    let start = |member: &String| {
+        let (host, port) = member.rsplit_once(':').unwrap_or_default();
+        let (ipv6, host) = (
+            if host.starts_with('[') { " --ipv6" } else { "" },
+            host.trim_matches(['[', ']']),
+        );
+        Start {
+            host: Some(host.to_owned()),
+            command: format!("{command} --replSet {name}{role}{ipv6} --bind_ip {host} --port {port}"),
+        }
+    };
+    members.iter().map(start).collect()
+}
+
+/// The command with these arguments, for a fixed point in time, and without the choice of a member and without passwords.
+fn repeated(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
+    let mut words = vec!["headwater".to_owned()];
+    while let Some(argument) = arguments.next() {
+        let (flag, value) = argument
+            .split_once('=')
+            .map_or((&*argument, None), |(flag, value)| (flag, Some(value)));
+        match (flag, value) {
+            ("--at" | "--only-member", None) => _ = arguments.next(),
+            ("--at" | "--only-member", Some(_)) => {}
+            _ if argument.contains('@') || argument.to_lowercase().contains("password=") => {
+                words.push(quoted(&redact::text(&argument)))
+            }
+            _ => words.push(quoted(&argument)),
+        }
+    }
+    format!("{} --at {at}", words.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_repeated_command_has_a_fixed_time_and_no_password() {
+        let again = |line: &str| repeated(line.split('|').map(str::to_owned), "5,1");
+        let typed = "restore|--at|-15m|--only-member=sh0|--to-dbpath|my data|--store|s3://b/p?region=eu";
+        assert_eq!(
+            again(typed),
+            "headwater restore --to-dbpath 'my data' --store 's3://b/p?region=eu' --at 5,1"
+        );
+        assert!(!again("restore|--at=latest|--store=mongodb://ann:hush@db/backups").contains("hush"));
+    }
+}

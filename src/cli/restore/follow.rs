@@ -1,0 +1,114 @@
+//! Follows a restore until it ends.
+
+use std::time::Duration;
+
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_protocol::admin::{RestoreState, RestoreView};
+
+use crate::cli::progress::Progress;
+use crate::cli::restores;
+use crate::signals;
+
+/// Pause between two looks at a running restore.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How many requests in a row may fail before the command stops following the restore: with the pause above, a minute.
+const LOOKS_THAT_MAY_FAIL: u32 = 120;
+
+/// The advice for a restore without a daemon, which nothing can resume.
+const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop begins again";
+
+/// Shows the progress of a restore until it ends. Ctrl-C ends this command, not the restore.
+pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
+    let mut progress = Progress::start();
+    let outcome = tokio::select! {
+        outcome = watch(client, id, &mut progress) => outcome,
+        () = signals::stop_requested() => if client.is_of_own_process {
+            Err(Failure::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
+        } else {
+            let failure = Failure::new(Exit::Interrupted, format!("restore {id} continues without this command"));
+            let help = format!("follow it again with `headwater restores wait {id}`; end it with `headwater restores cancel {id}`");
+            Err(failure.help(help))
+        }
+    };
+    progress.end();
+    outcome
+}
+
+async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<RestoreView> {
+    let mut failed = 0;
+    let mut held_up_by = None;
+    let mut is_wait_shown = false;
+    loop {
+        match restores::of(client, id).await {
+            Ok(view) => {
+                failed = 0;
+                if view.state == RestoreState::Running && view.error != held_up_by {
+                    let cancel = match client.is_of_own_process {
+                        true => "tried again until this command is interrupted".to_owned(),
+                        false => format!("tried again until `headwater restores cancel {id}`"),
+                    };
+                    if let Some(why) = &view.error {
+                        progress.say(&format!("held up: {why} ({cancel})"));
+                    }
+                    held_up_by.clone_from(&view.error);
+                }
+                if let (Some(other), false) = (view.waits_for, is_wait_shown) {
+                    progress.say(&format!(
+                        "restore {other} of the same replica set comes first; this one begins when it ends"
+                    ));
+                    is_wait_shown = true;
+                }
+                let step = view.step.clone();
+                let (done, total) = (view.bytes_done, view.bytes_total);
+                match ended(view) {
+                    Some(Err(failure)) if client.is_of_own_process => return Err(failure.help(BEGIN_AGAIN)),
+                    Some(end) => return end,
+                    None => progress.show(&step, done, total),
+                }
+            }
+            Err(failure) if is_transient(&failure) && failed < LOOKS_THAT_MAY_FAIL => failed += 1,
+            Err(failure) => {
+                return Err(failure.help(format!(
+                    "restore {id} may still be running; `headwater restores wait {id}` follows it"
+                )));
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_transient(failure: &Failure) -> bool {
+    matches!(failure.exit, Exit::Unreachable | Exit::Retry)
+}
+
+/// The result of a restore; `None` while it runs.
+pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
+    match view.state {
+        RestoreState::Running => None,
+        RestoreState::Finished => Some(Ok(view)),
+        RestoreState::Cancelled => Some(Err(Failure::new(
+            Exit::Failed,
+            format!("restore {} was cancelled; what it wrote stays at the target", view.id),
+        ))),
+        RestoreState::Failed => {
+            let exit = if view.step == "verifying" {
+                Exit::Verification
+            } else {
+                Exit::Failed
+            };
+            let why = view.error.unwrap_or_else(|| "the daemon did not say why".to_owned());
+            let failure = Failure::new(exit, format!("restore {} failed: {why}", view.id));
+            let help = format!(
+                "fix the cause, then continue where it stopped with `headwater restores resume {}`",
+                view.id
+            );
+            // An interrupted archive cannot be resumed, so the advice would be wrong.
+            Some(Err(match ["archive", "dbpath"].contains(&view.plan.to.as_str()) {
+                true => failure,
+                false => failure.help(help),
+            }))
+        }
+    }
+}

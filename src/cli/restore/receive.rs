@@ -1,0 +1,174 @@
+//! Receives the stream of a restore, and writes data directories from it on other threads.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_client::client::{Client, next_piece};
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_dbpath::{Claim, Error, Options, Watch, Written, servers_for};
+use headwater_host::real::{TokioTasks, disk_space};
+use headwater_protocol::admin::{RestorePlanView, RestoreView};
+use tokio::sync::mpsc;
+
+use crate::cli::archive::{final_state, interrupted};
+use crate::cli::progress::Progress;
+use crate::output::bytes;
+use crate::signals;
+
+/// Pieces of up to 400 KiB that may wait, so that the next round of the writer arrives during the present one.
+const WAITING_PIECES: usize = 64;
+const SHOW_EVERY: Duration = Duration::from_millis(200);
+/// About what a document takes in three indexes and in their sort.
+const INDEX_BYTES: u64 = 100;
+/// A server allocates three files for its journal at its start.
+const JOURNAL_BYTES: u64 = 300 << 20;
+
+/// The data directories of one restore.
+pub struct Directories {
+    /// The path that the user gave.
+    pub root: PathBuf,
+    /// By the name of the replica set, which is empty for a standalone server.
+    pub paths: BTreeMap<String, PathBuf>,
+    /// How they are written.
+    pub options: Options,
+    /// Whether a lack of space rejects the restore.
+    pub checks_space: bool,
+}
+
+/// The free bytes of the file system that has a path, or will have it.
+pub fn free_bytes(path: &Path) -> Option<u64> {
+    let (free, _) = std::path::absolute(path).ok()?.ancestors().find_map(disk_space)?;
+    Some(free)
+}
+
+/// Checks that the data of a plan fit even if they do not compress.
+pub fn check_space(path: &Path, plan: &RestorePlanView) -> Outcome {
+    let data = plan
+        .namespaces
+        .iter()
+        .map(|one| one.bytes + one.documents * INDEX_BYTES);
+    let needed = data.sum::<u64>() + plan.bytes_left_out + JOURNAL_BYTES;
+    match free_bytes(path) {
+        Some(free) if free < needed => {
+            let (path, free, needed) = (path.display(), bytes(free), bytes(needed));
+            Err(Failure::new(
+                Exit::Conflict,
+                format!("{path} has {free} free, and the restore needs about {needed} before compression"),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An error of the writer, with its fix.
+pub fn failure(path: &Path, error: Error) -> Failure {
+    let of = |exit| Failure::new(exit, error.to_string());
+    match &error {
+        Error::Occupied { .. } => of(Exit::Conflict),
+        Error::Version { .. } => of(Exit::Conflict).help("restore through a server, with --to-uri"),
+        Error::Collection { .. } => {
+            of(Exit::Conflict).help("leave it out with --ns-exclude, and add it to the started server with --to-uri")
+        }
+        Error::File(e)
+            if matches!(
+                e.kind(),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge
+            ) =>
+        {
+            file_fault("write", path, e)
+                .help("no server starts on the unfinished directory; free some space, and run the command again")
+        }
+        Error::File(e) => file_fault("write", path, e),
+        _ => of(Exit::Failed).help("no server starts on the unfinished directory; run the command again"),
+    }
+}
+
+impl Directories {
+    /// Rejects a plan that cannot succeed on this machine.
+    pub fn check(&self, plan: &RestorePlanView) -> Outcome {
+        servers_for(plan.feature_compatibility.as_deref().unwrap_or("unknown")).map_err(|e| failure(&self.root, e))?;
+        let help = "free some space or choose another disk; --skip-space-check tries all the same";
+        match self.checks_space {
+            true => check_space(&self.root, plan).map_err(|failure| failure.help(help)),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes the directories. Servers start on them only if the service reports the restore as finished.
+    pub async fn receive(self, client: &Client, started: &RestoreView) -> Outcome<(RestoreView, Vec<Written>)> {
+        let Directories {
+            root, paths, options, ..
+        } = self;
+        let write = move |pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch| {
+            let claims = paths.into_iter().map(|(name, path)| Ok((name, Claim::take(&path)?)));
+            let claims = claims.collect::<Result<BTreeMap<_, _>, Error>>()?;
+            Ok((headwater_dbpath::write(pieces, &claims, options, watch)?, claims))
+        };
+        let (done, (written, claims)) = consume(client, started, &root, write).await?;
+        let committed = blocking(|| claims.into_values().try_for_each(Claim::commit)).await;
+        committed.map_err(|e| failure(&root, e))?;
+        Ok((done, written))
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    headwater_host::blocking::run(&TokioTasks::on(tokio::runtime::Handle::current()), work).await
+}
+
+/// Gives the stream of a restore to work that blocks and writes below `path`. It always waits for that work, which
+/// removes its files after a failure.
+pub async fn consume<T: Send + 'static>(
+    client: &Client,
+    started: &RestoreView,
+    path: &Path,
+    work: impl FnOnce(&mut dyn Iterator<Item = Bytes>, &Watch) -> Result<T, Error> + Send + 'static,
+) -> Outcome<(RestoreView, T)> {
+    let mut stream = client
+        .stream(&format!("/api/v1/restores/{}/archive", started.id))
+        .await?;
+    let ((sender, mut pieces), watch) = (mpsc::channel(WAITING_PIECES), Arc::new(Watch::default()));
+    let watched = watch.clone();
+    let mut worked = std::pin::pin!(blocking(move || work(
+        &mut std::iter::from_fn(|| pieces.blocking_recv()),
+        &watched
+    )));
+    // It ends only if the stream breaks.
+    let feed = async move {
+        while let Ok(piece) = next_piece(&mut stream).await {
+            let Some(piece) = piece else {
+                drop(sender);
+                return std::future::pending().await;
+            };
+            // If the work has failed, it tells why.
+            _ = sender.send(piece).await;
+        }
+        interrupted(client, started.id).await
+    };
+    let mut progress = Progress::start();
+    let show = async {
+        loop {
+            progress.show("writing", watch.bytes(), started.bytes_total);
+            tokio::time::sleep(SHOW_EVERY).await;
+        }
+    };
+    let outcome = tokio::select! {
+        // The handlers must be there before the first file.
+        biased;
+        () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; none of the data were kept")),
+        outcome = &mut worked => Ok(outcome),
+        never = show => never,
+        failure = feed => Err(failure),
+    };
+    progress.end();
+    if outcome.is_err() {
+        watch.cancel();
+        drop(worked.await);
+    }
+    let value = outcome?.map_err(|e| failure(path, e))?;
+    Ok((final_state(client, started.id).await?, value))
+}
