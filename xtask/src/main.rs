@@ -335,7 +335,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("debug", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 8] = [
+const BENCH_PARTS: [&str; 9] = [
     "sync",
     "limited",
     "uuids",
@@ -344,6 +344,7 @@ const BENCH_PARTS: [&str; 8] = [
     "snapshots",
     "catch-up",
     "restore",
+    "dbpath",
 ];
 
 fn bench(scale: f64, only: &[String], dev: bool) -> Result<()> {

@@ -2,6 +2,7 @@
 //!
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
+mod data_directory;
 mod initial_sync;
 mod plain_dump;
 mod report;
@@ -31,7 +32,7 @@ async fn main() -> Result<()> {
         .context("a scale, such as 0.1")?;
     let only: Vec<String> = std::env::args().skip(2).collect();
     let wanted = |part: &str| only.is_empty() || only.iter().any(|one| one == part);
-    if ["sync", "limited", "snapshots", "catch-up", "restore"]
+    if ["sync", "limited", "snapshots", "catch-up", "restore", "dbpath"]
         .into_iter()
         .any(wanted)
     {
@@ -75,7 +76,13 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         initial_sync::measure_limited(&env, &source).await?;
         row("**source**", "not limited".to_owned());
     }
-    let mut headwater = initial_sync::measure(&env, &source).await?;
+    let mut headwater = match wanted("sync") || wanted("limited") {
+        true => initial_sync::measure(&env, &source).await?,
+        false => protected(&env, &source).await?,
+    };
+    if wanted("dbpath") {
+        data_directory::measure(&env, &source, &mut headwater).await?;
+    }
     if wanted("snapshots") {
         snapshots(&source, &headwater).await?;
         lag(&source, &headwater).await?;
@@ -88,6 +95,18 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         restore(&env, &source, &mut headwater).await?;
     }
     memory(&mut headwater, "peak of the run")
+}
+
+/// Daemon and agent with the complete backup `bench`, for a run that does not measure the initial sync.
+async fn protected(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    headwater
+        .json(&["deployment", "add", "bench", "--uri", &source.uri()])
+        .await?;
+    until_status(&headwater, |set| ts(&set["restorable"]["from"])).await?;
+    Ok(headwater)
 }
 
 async fn snapshots(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
