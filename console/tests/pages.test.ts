@@ -134,6 +134,17 @@ asAdmin("an archive is downloaded, and another restore is cancelled", async (use
   await user.sees("cancelled");
 });
 
+asAdmin("a restore to a data directory is planned, and its command is offered", async (user) => {
+  await user.open("deployments/shop/restore?ns=shop.orders");
+  for (const step of ["What", "Where"]) await user.next(step);
+  await user.use("radio", /A data directory/);
+  await user.type("New replica set (optional)", "rs1");
+  await user.type("Its members", "db1:27017, db2:27017");
+  await user.next("Review");
+  await user.sees(/starts on this directory/);
+  await user.sees(/--to-dbpath data --replica-set rs1 --member db1:27017,db2:27017/);
+});
+
 asAdmin("a snapshot is taken, kept, and deleted with the warning of the command line", async (user) => {
   const snapshots = () => servers.call<SnapshotView[]>("GET", "deployments/shop/snapshots");
   const id = (await snapshots())[0]?.id ?? "";

@@ -1,6 +1,6 @@
 // The command lines that do the same as a request.
 
-import type { Destination, DiffRequest, RestoreRequest, RewindRequest } from "../../generated/api";
+import type { Destination, DiffRequest, RestoreRequest, RewindRequest, Topology } from "../../generated/api";
 import { instantText } from "./instant";
 
 type Flags = Record<string, string | string[] | boolean | null | undefined>;
@@ -19,10 +19,17 @@ function command(verb: string, name: string, flags: Flags) {
   return ["headwater", verb, quoted(name), ...options].join(" ");
 }
 
+function topologyFlags(of: Topology): Flags {
+  if (of === "standalone") return {};
+  if ("replica_set" in of) return { "replica-set": of.replica_set.name, member: of.replica_set.hosts.join(",") };
+  return { "cluster-member": Object.entries(of.cluster.hosts).map(([name, hosts]) => `${name}=${hosts.join(",")}`) };
+}
+
 /** A connection string with a secret belongs neither on the screen nor into a shell's list of commands. */
 function targetFlags(to: Destination): Flags {
   const hasSecret = (uri: string) => /@|password|secret|token/i.test(uri);
   if (to === "archive") return { "to-archive": "dump.archive" };
+  if ("dbpath" in to) return { "to-dbpath": "data", ...topologyFlags(to.dbpath) };
   if ("uri" in to) return hasSecret(to.uri) ? { "to-uri-file": "target.uri" } : { "to-uri": to.uri };
   const targets = Object.entries(to.cluster).map(([member, uri]) => `${member}=${uri}`);
   return targets.some(hasSecret) ? { "to-cluster-file": "target.uri" } : { "to-cluster": targets };

@@ -41,9 +41,12 @@ export function RestorePage({ id }: { id: number }) {
   );
 }
 
+/** The targets whose files the client writes. */
+const STREAMED = ["archive", "dbpath"];
+
 function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
-  const isArchive = plan.to === "archive";
-  if (state === "failed" && !isArchive)
+  const isStreamed = STREAMED.includes(plan.to);
+  if (state === "failed" && !isStreamed)
     return (
       <DialogButton label="Resume" right="restore" primary onSubmit={() => service.resumeRestore(id)}>
         <p>
@@ -57,11 +60,11 @@ function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
   const download = async () => saveFile(`restore-${id}.archive`, await service.archive(id));
   return (
     <>
-      {isArchive && planBytes(plan) <= DOWNLOAD_MAX_BYTES && (
+      {plan.to === "archive" && planBytes(plan) <= DOWNLOAD_MAX_BYTES && (
         <ActionButton label="Download archive" right="restore" primary action={download} />
       )}
       <DialogButton label="Cancel restore" right="restore" danger onSubmit={() => service.cancelRestore(id)}>
-        <p>A cancelled restore cannot be resumed. {!isArchive && INCOMPLETE}</p>
+        <p>A cancelled restore cannot be resumed. {!isStreamed && INCOMPLETE}</p>
       </DialogButton>
     </>
   );
@@ -70,23 +73,23 @@ function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
 function Progress({ restore }: { restore: RestoreView }) {
   const { state, waits_for, seconds } = restore;
   const isRunning = state === "running";
-  const isArchive = restore.plan.to === "archive";
+  const isStreamed = STREAMED.includes(restore.plan.to);
   return (
     <Card title={isRunning ? "Progress" : "Result"}>
       {isRunning && <progress aria-label="Bytes written" value={restore.bytes_done} max={restore.bytes_total || 1} />}
       <Notice tone="info">
-        {isRunning && isArchive && "The archive is made while you download it. Keep this tab open until it is saved."}
+        {isRunning && restore.plan.to === "archive" && "The archive is made while you download it. Keep this tab open until it is saved."}
       </Notice>
       <Notice tone="info">{waits_for !== null && `This restore begins when restore ${waits_for} has ended.`}</Notice>
       <Notice tone="good">{state === "finished" && restore.left_out.length === 0 && "The restore is complete."}</Notice>
       <Notice tone={isRunning ? "warning" : "bad"}>{restore.error}</Notice>
-      <Notice tone="warning">{!isArchive && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
+      <Notice tone="warning">{!isStreamed && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
       <Remarks of={[...restore.left_out.map((text) => `Left out: ${text}`), ...restore.notes]} />
       <Facts
         large
         of={{
           Step: isRunning && restore.step,
-          Documents: !isArchive && formatCount(restore.documents_done),
+          Documents: !isStreamed && formatCount(restore.documents_done),
           Written: (
             <Detailed detail={isRunning && `of about ${formatBytes(restore.bytes_total)}`}>
               {formatBytes(restore.bytes_done)}

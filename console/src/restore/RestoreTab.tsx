@@ -6,7 +6,7 @@ import { counted, formatBytes } from "../model/format";
 import { useDeployment } from "../state/deployment";
 import { useLoad } from "../state/requests";
 import { route } from "../state/route";
-import { SameCommand } from "../ui/Copyable";
+import { SameCommand, ServiceCommand } from "../ui/Copyable";
 import { DOWNLOAD_MAX_BYTES } from "../ui/download";
 import { Form, type FormValues } from "../ui/Form";
 import { Choice, ListField, Select, TypeToConfirm } from "../ui/fields";
@@ -81,6 +81,20 @@ function Review({ request, back }: Props) {
     const { id } = await api.restore({ ...request, token });
     location.assign(`#/restores/${id}`);
   }
+  if (request.to !== "archive" && "dbpath" in request.to)
+    return (
+      <>
+        <Loaded from={loading}>
+          {(plan) => (
+            <>
+              <RestorePlan plan={plan} />
+              <ServiceCommand label="Run this on the machine of the new server" text={restoreCommand(name, request)} />
+            </>
+          )}
+        </Loaded>
+        <div class="row buttons">{back}</div>
+      </>
+    );
   return (
     <>
       <Loaded from={loading}>

@@ -1,13 +1,15 @@
 import { useState } from "preact/hooks";
-import type { Destination, Rename, RestoreRequest } from "../../generated/api";
+import type { Destination, Rename, RestoreRequest, Topology } from "../../generated/api";
 import { useDeployment } from "../state/deployment";
 import { Form, type FormValues } from "../ui/Form";
 import { Choice, Field, ListField } from "../ui/fields";
+import { TopologyFields, topologyOf } from "./TopologyFields";
 import type { StepProps } from "./Wizard";
 
 const KINDS = [
   { id: "uri", label: "A running MongoDB", hint: "Another server, or the source itself" },
   { id: "archive", label: "An archive to download", hint: "One file for mongorestore --archive" },
+  { id: "dbpath", label: "A data directory", hint: "The fastest way for a large database; you get a command" },
   { id: "cluster", label: "A new sharded cluster", hint: "A fresh replica set for each member" },
 ];
 
@@ -19,10 +21,11 @@ function parseRename(line: string): Rename {
 
 export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>) {
   const { isSharded, members } = useDeployment();
-  const before: { uri?: string; cluster?: Record<string, string> } = request.to === "archive" ? {} : request.to;
+  const before: { uri?: string; cluster?: Record<string, string>; dbpath?: Topology } = request.to === "archive" ? {} : request.to;
   const [kind, setKind] = useState(Object.keys(before)[0] ?? "archive");
   function destination(values: FormValues): Destination {
     if (kind === "archive") return kind;
+    if (kind === "dbpath") return { dbpath: topologyOf(values, isSharded ? members : []) };
     if (kind === "uri") return { uri: values.text("uri") };
     const targets = members.map((member) => [member, values.text(`uri-${member}`)]);
     return { cluster: Object.fromEntries(targets.filter(([, uri]) => uri)) };
@@ -52,6 +55,7 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
           hint="The daemon connects with it. The user needs the roles restore and readWriteAnyDatabase."
         />
       )}
+      {kind === "dbpath" && <TopologyFields before={before.dbpath} members={isSharded && !request.replica_set ? members : []} />}
       {kind === "cluster" &&
         members.map((member) => (
           <Field
