@@ -2,11 +2,13 @@
 
 use anyhow::Result;
 
-use crate::chores::{cargo, plugin};
+use crate::chores::{cargo, plugin, program};
 
-/// Checks format, lints, types and documentation; the quick ones first.
+/// Checks format, workflows, lints, types and documentation; the quick ones first.
 pub fn run() -> Result<()> {
     cargo(&["fmt", "--all", "--check"]).run()?;
+    // Its optional checkers are not pinned, so they would make the result depend on the machine.
+    program(xtask::tools::program("actionlint")?, &["-shellcheck=", "-pyflakes="]).run()?;
     crate::console::check()?;
     // Every command selects the workspace: with another choice of packages, cargo would compile dependencies again.
     cargo(&[

@@ -12,7 +12,7 @@ use crate::conda::Bundle;
 const MONGOSH: &str = "2.12.0";
 const PYMONGO: &str = "4.20.3";
 
-const BUNDLES: [Bundle; 5] = [
+const BUNDLES: &[Bundle] = &[
     Bundle {
         groups: &["mongo-tools"],
         programs: &["mongodump", "mongoexport", "mongorestore"],
@@ -32,6 +32,10 @@ const BUNDLES: [Bundle; 5] = [
     Bundle {
         groups: &["cargo-deny"],
         programs: &["cargo-deny"],
+    },
+    Bundle {
+        groups: &["actionlint"],
+        programs: &["actionlint"],
     },
 ];
 

@@ -1,0 +1,23 @@
+name: Prepare
+description: Installs what the Rust image lacks.
+inputs:
+  packages:
+    description: Debian packages that the job needs.
+    required: true
+runs:
+  using: composite
+  steps:
+    # Debian 12 has Node 18, and the console's tests need 20.
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 20
+    - shell: bash
+      env:
+        PACKAGES: ${{ inputs.packages }}
+        DEBIAN_FRONTEND: noninteractive
+      run: |
+        # The checkout belongs to the runner's user, and the container runs as root.
+        git config --global --add safe.directory "$GITHUB_WORKSPACE"
+        apt-get update --quiet
+        xargs apt-get install --yes --quiet --no-install-recommends <<< "$PACKAGES"
+        rustup toolchain install

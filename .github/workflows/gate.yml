@@ -1,0 +1,33 @@
+name: Gate
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    # Twice the gate's budget on two cores.
+    timeout-minutes: 90
+    container:
+      # Ubuntu has Chromium only as a snap. An init process reaps the servers that tests kill.
+      image: rust:bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # Tests of upgrades need the commits of earlier releases.
+          fetch-depth: 0
+      - uses: ./.github/actions/prepare
+        with:
+          packages: procps python3-pip zstd
+      - run: .ci/run
