@@ -15,6 +15,12 @@ use crate::lanes::{Lane, Lanes};
 pub trait Spawn: Send + Sync {
     /// Starts a task without a handle. If the process is ending, the task is dropped without being started.
     fn start(&self, future: BoxFuture<'static, ()>);
+
+    /// Like [`Spawn::start`], for a task that may compute for long between two awaits: no other task waits for it. The caller
+    /// limits the number of such tasks. The default suits a simulation, where computing takes no time.
+    fn start_isolated(&self, future: BoxFuture<'static, ()>) {
+        self.start(future);
+    }
 }
 
 /// Why a task has no result.
@@ -65,6 +71,16 @@ where
 {
     let (task, observer) = Observer::new();
     spawn.start(observer.run(future).boxed());
+    task
+}
+
+/// Starts `future` by [`Spawn::start_isolated`] and returns its handle.
+pub fn spawn_isolated<T: Send + 'static>(
+    spawn: &dyn Spawn,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Task<T> {
+    let (task, observer) = Observer::new();
+    spawn.start_isolated(observer.run(future).boxed());
     task
 }
 

@@ -22,7 +22,7 @@ use crate::error::{Result, at_most, invalid};
 use crate::owned::Value;
 use crate::pattern::Pattern;
 use crate::value::{all, any};
-use crate::{Context, QueryError};
+use crate::{Context, QueryError, interrupt};
 
 /// What a value counts beside its bytes: its handle and its allocation.
 pub(crate) const VALUE_OVERHEAD: usize = 64;
@@ -75,6 +75,7 @@ impl<'a> Scope<'a> {
 
     /// Counts a value of so many bytes against the limit.
     pub fn charge(&mut self, bytes: usize) -> Result<()> {
+        interrupt::check()?;
         self.spent += VALUE_OVERHEAD + bytes;
         at_most(
             self.spent,

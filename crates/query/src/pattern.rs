@@ -1,5 +1,13 @@
 //! Regular expressions. They run in PCRE, as in MongoDB: other libraries accept the same patterns with another meaning,
 //! for example of `$`, `\d` and `\b`.
+//!
+//! A call of PCRE cannot be interrupted, and its limit on steps applies to each start position. A pattern that repeats a group
+//! can take exponential time at each, so its limit is lowered as the text grows. A search that reaches it is repeated in windows
+//! of start positions, which share one limit, with a check for an interrupt before each. Other patterns run in one call: PCRE
+//! skips most of their start positions, and windows would make that linear search quadratic.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
 use headwater_model::limits;
 use headwater_oplog::raw::{BsonFault, Element};
@@ -8,11 +16,26 @@ use pcre2::bytes::{Regex, RegexBuilder};
 use crate::error::{Result, at_most, invalid, quoted, unsupported};
 use crate::{QueryError, value};
 
+/// The steps of one call for all start positions together, which take less than a second.
+const CALL_MAX_STEPS: usize = 25 * limits::PATTERN_MAX_STEPS;
+/// The classes of texts by their most bytes. PCRE takes a limit only as part of a pattern, so each class has its own.
+const LENGTHS: [usize; 5] = [1 << 8, 1 << 12, 1 << 16, 1 << 20, limits::BSON_MAX_BYTES];
+/// The start positions in a window. One that reaches the limit is split into those of the next size.
+const WINDOWS: [usize; 3] = [1 << 15, 1 << 7, 1];
+/// Verbs, recursion of the whole pattern and `\G` have another meaning within a window.
+const NOT_IN_WINDOWS: [&str; 6] = ["(*", "(?R", "(?0", r"\g<0", r"\g'0", r"\G"];
+
+/// A form of a pattern that is compiled at its first use.
+type Form = OnceLock<std::result::Result<Regex, pcre2::Error>>;
+
 #[derive(Clone, Debug)]
 pub struct Pattern {
     source: String,
     flags: Vec<u8>,
-    regex: Regex,
+    repeats_group: bool,
+    builder: RegexBuilder,
+    by_length: Arc<[Form; LENGTHS.len()]>,
+    by_window: Arc<[Form; WINDOWS.len()]>,
 }
 
 impl Pattern {
@@ -56,27 +79,88 @@ impl Pattern {
                 }
             };
         }
-        let (steps, kibibytes) = (limits::PATTERN_MAX_STEPS, limits::PATTERN_STACK_MAX_BYTES / 1024);
-        let limited = format!("(*LIMIT_MATCH={steps})(*LIMIT_HEAP={kibibytes}){source}");
-        Ok(Pattern {
-            regex: builder.build(&limited).map_err(|error| wrong(&cause(&error)))?,
+        let pattern = Pattern {
             source: source.to_owned(),
             flags: flags.to_vec(),
-        })
+            repeats_group: [")*", ")+", "){"].iter().any(|repeat| source.contains(repeat)),
+            builder,
+            by_length: Arc::default(),
+            by_window: Arc::default(),
+        };
+        pattern.for_length(0).map_err(|error| wrong(&cause(error)))?;
+        Ok(pattern)
     }
 
     /// Whether a value is a matching text, or the same regular expression.
     pub fn matches(&self, value: Element<'_>) -> Result<bool> {
-        match value::text(value) {
-            Some(text) if str::from_utf8(text).is_err() => Ok(false),
-            Some(text) => self.regex.is_match(text).map_err(|error| {
-                let (source, cause) = (quoted(&self.source), cause(&error));
-                QueryError::Limit(format!(
-                    "the regular expression {source} backtracks too much ({cause}): simplify it"
-                ))
-            }),
-            None => Ok(value::regex(value) == Some((self.source.as_bytes(), &self.flags))),
+        let text = match value::text(value).map(str::from_utf8) {
+            Some(Ok(text)) => text,
+            Some(Err(_)) => return Ok(false),
+            None => return Ok(value::regex(value) == Some((self.source.as_bytes(), &self.flags))),
+        };
+        let regex = self.for_length(text.len()).map_err(|error| self.too_costly(error))?;
+        regex
+            .is_match(text.as_bytes())
+            .or_else(|error| self.search_windows(text, 0..text.len() + 1, 0, &error))
+    }
+
+    /// Whether a match begins at one of `starts`, after the search of all of them at once has failed.
+    fn search_windows(&self, text: &str, starts: Range<usize>, level: usize, failure: &pcre2::Error) -> Result<bool> {
+        let regex = self.for_window(level).ok_or_else(|| self.too_costly(failure))?;
+        let end = starts.end;
+        let mut firsts = starts
+            .filter(|at| text.is_char_boundary(*at))
+            .step_by(WINDOWS[level])
+            .peekable();
+        let windows = std::iter::from_fn(|| Some(firsts.next()?..firsts.peek().copied().unwrap_or(end)));
+        value::any(windows, |window| {
+            regex
+                .is_match_at(text.as_bytes(), window.start)
+                .or_else(|error| self.search_windows(text, window, level + 1, &error))
+        })
+    }
+
+    fn for_length(&self, length: usize) -> std::result::Result<&Regex, &pcre2::Error> {
+        if !self.repeats_group {
+            return self.by_length[0]
+                .get_or_init(|| self.build(&self.source, limits::PATTERN_MAX_STEPS))
+                .as_ref();
         }
+        let class = LENGTHS.partition_point(|most| *most < length).min(LENGTHS.len() - 1);
+        self.by_length[class]
+            .get_or_init(|| self.build(&self.source, CALL_MAX_STEPS / LENGTHS[class]))
+            .as_ref()
+    }
+
+    fn for_window(&self, level: usize) -> Option<&Regex> {
+        let skipped = WINDOWS.get(level)? - 1;
+        let body = self.source.trim_start_matches("(*UCP)");
+        let options = self.source.strip_suffix(body)?;
+        if !self.repeats_group || NOT_IN_WINDOWS.iter().any(|part| body.contains(part)) {
+            return None;
+        }
+        // A leading `.*` does not change whether a text matches, and would scan the line from each position.
+        let rest = body.strip_prefix(".*?").or(body.strip_prefix(".*"));
+        let body = rest.filter(|rest| !rest.starts_with('+')).unwrap_or(body);
+        let form = self.by_window[level].get_or_init(|| {
+            // The end closes a quotation or a comment that the pattern has left open.
+            let source = format!("{options}\\G(?s:.{{0,{skipped}}}?)(?:{body}\\E(?x)\n)");
+            self.build(&source, limits::PATTERN_MAX_STEPS)
+        });
+        form.as_ref().ok()
+    }
+
+    fn build(&self, source: &str, steps: usize) -> std::result::Result<Regex, pcre2::Error> {
+        let kibibytes = limits::PATTERN_STACK_MAX_BYTES / 1024;
+        self.builder
+            .build(&format!("(*LIMIT_MATCH={steps})(*LIMIT_HEAP={kibibytes}){source}"))
+    }
+
+    fn too_costly(&self, error: &pcre2::Error) -> QueryError {
+        let (source, cause) = (quoted(&self.source), cause(error));
+        QueryError::Limit(format!(
+            "the regular expression {source} backtracks too much ({cause}): simplify it"
+        ))
     }
 }
 

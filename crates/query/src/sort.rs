@@ -9,7 +9,7 @@ use headwater_oplog::raw::{self, Element, kind};
 
 use crate::error::{Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, Reached};
-use crate::{Collation, value};
+use crate::{Collation, interrupt, value};
 
 /// A missing field sorts like null.
 const MISSING: Reached<'_> = Reached {
@@ -87,6 +87,7 @@ impl Sort {
             .all(|(cursor, position)| !cursor.is_open || position.is_some());
         let mut first = None;
         for element in raw::elements(array).chain(is_empty.then_some(Ok(NO_ELEMENT))) {
+            interrupt::check()?;
             *steps += 1;
             at_most(
                 *steps,

@@ -6,9 +6,9 @@ use headwater_oplog::key::{Decimal, class};
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::validate;
 
-use crate::QueryError;
 use crate::error::{Result, at_most, invalid, quoted};
 use crate::path::DBREF_FIELDS;
+use crate::{QueryError, interrupt};
 
 pub const TYPES: [(&str, u8); 21] = [
     ("double", kind::DOUBLE),
@@ -91,6 +91,7 @@ pub fn length(array: &[u8]) -> Result<usize> {
 /// Whether `test` holds for any item. It stops at the first one, or at an error.
 pub fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Result<bool>) -> Result<bool> {
     for item in items {
+        interrupt::check()?;
         if test(item)? {
             return Ok(true);
         }

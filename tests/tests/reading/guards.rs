@@ -8,10 +8,10 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
 
-/// Asks for all orders, and reads no more than the status.
-async fn stalled_reader(headwater: &Headwater, max_seconds: u64) -> Result<TcpStream> {
-    let body =
-        json!({ "namespace": "shop.orders", "at": "latest", "options": { "max_seconds": max_seconds } }).to_string();
+/// Asks for orders, and reads no more than the status.
+async fn stalled_reader(headwater: &Headwater, filter: &str, max_seconds: u64) -> Result<TcpStream> {
+    let options = json!({ "max_seconds": max_seconds });
+    let body = json!({ "namespace": "shop.orders", "at": "latest", "filter": filter, "options": options }).to_string();
     let request = format!(
         "POST /api/v1/deployments/default/query HTTP/1.0\r\nAuthorization: Bearer {}\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -75,15 +75,46 @@ async fn reading_needs_the_right_to_restore_is_audited_and_has_limits() -> Resul
     let until_free = || until("a free place", || async { Ok(text(headwater, one).await.ok()) });
     let mut readers = Vec::new();
     for _ in 0..limits::PAST_READS_MAX {
-        readers.push(stalled_reader(headwater, 3600).await?);
+        readers.push(stalled_reader(headwater, "{}", 3600).await?);
     }
     refused(headwater, one, 75, "requests about the past already").await?;
     readers.pop();
     until_free().await?;
-    let mut late = stalled_reader(headwater, 1).await?;
+    let mut late = stalled_reader(headwater, "{}", 1).await?;
     until_free().await?;
     let mut answer = String::new();
     late.read_to_string(&mut answer).await?;
     assert!(answer.contains("raise --max-time") && !answer.contains("{\"end\""));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_queries_hold_up_no_snapshot_and_stop_within_a_document() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let shop = Shop::start(&env, 1).await?;
+    let headwater = &shop.headwater;
+    // The pattern needs about half an hour for this text, and stays below PCRE's limit at each position.
+    let slow = r"{essay:/(\w+\s?)+\d/}";
+    shop.orders
+        .insert_one(doc! { "essay": "abcdefghijklmnopqrst.".repeat(100_000) })
+        .await?;
+    shop.mark().await?;
+    let mut readers = Vec::new();
+    for _ in 0..limits::PAST_READS_MAX {
+        readers.push(stalled_reader(headwater, slow, 3600).await?);
+    }
+    ask(headwater, "snapshot take default --wait").await?;
+    let count = "query default shop.orders --count";
+    refused(headwater, count, 75, "requests about the past already").await?;
+    let until_free = || until("a free place", || async { Ok(text(headwater, count).await.ok()) });
+    readers.pop();
+    until_free().await?;
+    refused(
+        headwater,
+        &format!("{count} --filter {slow} --max-time 1s"),
+        2,
+        "raise --max-time",
+    )
+    .await?;
+    until_free().await.map(drop)
 }

@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use futures::future::BoxFuture;
+use futures::channel::oneshot;
+use futures::future::{BoxFuture, select};
 use tokio::runtime::Handle;
 use tokio_util::task::LocalPoolHandle;
 
@@ -33,6 +34,20 @@ impl TokioTasks {
 impl Spawn for TokioTasks {
     fn start(&self, future: BoxFuture<'static, ()>) {
         self.0.spawn(future);
+    }
+
+    /// The thread has no runtime of its own. A connection to the store that the task opens is shared later, and must not
+    /// depend on a thread that is busy or has ended.
+    fn start_isolated(&self, future: BoxFuture<'static, ()>) {
+        // A runtime that ends drops this task, which ends the thread too.
+        let (mut alive, runtime_ended) = oneshot::channel::<()>();
+        self.0.spawn(async move { alive.cancellation().await });
+        let runtime = self.0.clone();
+        let thread = std::thread::Builder::new().name("isolated".to_owned());
+        if let Err(error) = thread.spawn(move || runtime.block_on(async { drop(select(runtime_ended, future).await) }))
+        {
+            tracing::error!(%error, "cannot start a thread");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 use bson::{RawDocumentBuf, rawdoc};
 use headwater_model::limits;
-use headwater_query::{Collation, Filter, Projection, QueryError, Sort, parse_document};
+use headwater_query::{Collation, Filter, Interrupt, Projection, QueryError, Sort, parse_document};
 
 /// Evaluates the fields of a `find` command for the one in `document`.
 fn matches(question: &str) -> Result<bool, QueryError> {
@@ -127,5 +127,42 @@ fn what_an_expression_visits_and_what_a_projection_nests_count_against_the_limit
             matches!(&result, Err(QueryError::Limit(text)) if text.contains("to compute")),
             "{result:?}"
         );
+    }
+}
+
+#[test]
+fn an_interrupt_stops_the_queries_in_its_scope_only() {
+    let interrupt = Interrupt::default();
+    interrupt.raise();
+    for part in ["filter: {a: 1}", "sort: {a: 1}", "projection: {b: '$a'}"] {
+        let question = format!("{part}, document: {{a: [1]}}");
+        assert!(interrupt.scope(|| matches(&question)).is_err(), "{part}");
+        assert_eq!(matches(&question), Ok(true));
+    }
+}
+
+#[test]
+fn a_search_in_windows_finds_what_a_plain_search_finds() {
+    // The first word exceeds the limit for a text of this length. The rest lies around the end of the first window.
+    for length in 32_748..32_754 {
+        let text = format!("abcdefghijklmnop.{}xx7.", "—".repeat(length));
+        for (start, end, is_found) in [
+            ("", "|7", true),
+            ("", "|8", false),
+            ("", "|^x", false),
+            ("", "|$", true),
+            ("", r"|(?<=—)(x)\2", true),
+            ("", r"|\Q7.", true),
+            ("", "|(?x) 7 # comment", true),
+            (".*", "|8", false),
+            ("(*UCP)", "|7", true),
+        ] {
+            let filter = format!(r"{{a: /{start}(\w+\s?)+[!?;]{end}/}}");
+            assert_eq!(
+                matches(&format!("filter: {filter}, document: {{a: '{text}'}}")),
+                Ok(is_found),
+                "{filter}"
+            );
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Counts the bytes that one request reads from the backup.
+//! Counts the bytes that one request reads from the backup, and stops its queries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::{BlockId, limits};
+use headwater_query::Interrupt;
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
@@ -18,6 +19,8 @@ const RECENT_BLOCKS: usize = 32;
 
 /// A count of bytes with a limit.
 pub struct Meter {
+    /// Stops the queries of the request in the middle of a document.
+    pub interrupt: Interrupt,
     read: AtomicU64,
     most: u64,
     exceeded: Notify,
@@ -27,6 +30,7 @@ impl Meter {
     /// A meter that allows `most` bytes.
     pub fn new(most: u64) -> Arc<Meter> {
         Arc::new(Meter {
+            interrupt: Interrupt::default(),
             read: AtomicU64::new(0),
             most,
             exceeded: Notify::new(),

@@ -1,8 +1,14 @@
 //! Runs a request within its limits, and streams its answer as lines of JSON.
+//!
+//! The work has a thread of its own, since a user's query can compute for long. A task beside it keeps the time limit and sends
+//! the lines, so neither waits for the query.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use headwater_host::spawn::spawn_isolated;
 use headwater_model::{limits, readable};
 use headwater_protocol::admin::Behind;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -10,7 +16,7 @@ use headwater_protocol::past::{PastLine, ReadOptions};
 use headwater_restore::past::Lines;
 use headwater_restore::past::meter::Meter;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::reading::{Reading, Subject};
 use super::recent::Recent;
@@ -41,7 +47,7 @@ impl Default for PastReads {
     }
 }
 
-/// Starts `work` in a task, which holds one of the daemon's places until it ends. The answer begins with
+/// Starts `work` on a thread, which holds one of the daemon's places until it ends. The answer begins with
 /// what the subject lacks of the present, if it is behind.
 pub async fn answer<F>(
     reads: &PastReads,
@@ -78,15 +84,26 @@ where
         _ = sender.try_send(PastLine::Remark(behind.to_string()));
     }
     let work = Box::pin(work(reading.clone(), Lines(sender)));
+    let task = spawn_isolated(&*ctx.host.spawn, async move {
+        let _place = place;
+        metered(work, &reading.meter)
+            .await
+            .map_err(|refusal| reading.explain(refusal))
+    });
     let (writer, stream) = pipe(WAITING);
     ctx.host.clone().spawn(async move {
+        let (abort, task) = (task.abort_handle(), task.shared());
+        let stop = || {
+            abort.abort();
+            meter.interrupt.raise();
+        };
         let allowed = Duration::from_secs(seconds);
         let working = async {
-            let outcome = within_limits(work, &meter, allowed)
-                .await
-                .map_err(|refusal| reading.explain(refusal));
-            drop((reading, place));
-            Ok(outcome)
+            let Ok(ended) = timeout(allowed, task.clone()).await else {
+                stop();
+                return Ok(Err(exceeded("took", &readable::seconds(seconds), "--max-time")));
+            };
+            Ok(ended.map_err(Refusal::internal).flatten())
         };
         let answering = async {
             let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
@@ -100,28 +117,30 @@ where
         if timeout(allowed + LAST_LINES_WITHIN, answering).await != Ok(Ok(())) {
             tracing::info!("a request about the past is stopped, because its reader has gone");
         }
+        stop();
+        // The work uses its scratch files until it has ended.
+        _ = task.await;
         remove_scratch(&ctx, folder).await;
     });
     Ok(stream)
 }
 
-async fn within_limits(
-    work: impl Future<Output = Result<(), Refusal>>,
-    meter: &Meter,
-    allowed: Duration,
-) -> Result<(), Refusal> {
-    let (exceeded, option) = tokio::select! {
+/// Runs `work` until it has read too much or is interrupted.
+async fn metered(mut work: impl Future<Output = Result<(), Refusal>> + Unpin, meter: &Meter) -> Result<(), Refusal> {
+    tokio::select! {
         biased;
-        most = meter.exceeded() => (format!("read more than {}", readable::bytes(most)), "--max-read"),
-        () = sleep(allowed) => (format!("took more than {}", readable::seconds(allowed.as_secs())), "--max-time"),
-        outcome = work => return outcome,
-    };
-    Err(Refusal::invalid(format!(
-        "the request {exceeded}; narrow it, or raise {option}"
-    )))
+        most = meter.exceeded() => Err(exceeded("read", &readable::bytes(most), "--max-read")),
+        outcome = poll_fn(|cx| meter.interrupt.scope(|| work.poll_unpin(cx))) => outcome,
+    }
 }
 
-/// Sends lines until the work has ended; returns those that are not sent yet.
+fn exceeded(verb: &str, limit: &str, option: &str) -> Refusal {
+    Refusal::invalid(format!(
+        "the request {verb} more than {limit}; narrow it, or raise {option}"
+    ))
+}
+
+/// Sends lines until the work has ended or is interrupted; returns those that are not sent yet.
 async fn forward(
     mut lines: mpsc::Receiver<PastLine>,
     meter: &Meter,
@@ -131,6 +150,9 @@ async fn forward(
     let mut ticks = interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        if meter.interrupt.is_raised() {
+            lines.close();
+        }
         let line = tokio::select! {
             biased;
             _ = ticks.tick() => Some(PastLine::Progress(meter.read())),
