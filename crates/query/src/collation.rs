@@ -1,8 +1,9 @@
 //! Collations, and the order of values under them.
 //!
 //! Values are compared by their [`DocumentKey`]. Under a collation, each text in a value is first replaced by its
-//! collation key.
+//! collation key. A text without a known key has [`Bounds`], and is an error only where they do not decide the answer.
 
+mod bounds;
 mod root;
 
 use bson::RawDocument;
@@ -11,8 +12,10 @@ use headwater_oplog::DocumentKey;
 use headwater_oplog::key::class;
 use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
 
+pub(crate) use self::bounds::Bounds;
+use self::bounds::Doubt;
 use self::root::Options;
-use crate::error::{Result, invalid, quoted, unsupported};
+use crate::error::{QueryError, Result, invalid, quoted, unsupported};
 use crate::value;
 
 /// Locales that use Unicode's root order without changes.
@@ -23,7 +26,14 @@ const CURE: &str = "use the collation {locale: 'simple'}, or restore the collect
 
 /// The rules by which texts are compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collation(Option<Options>);
+pub struct Collation(Option<Rules>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Rules {
+    Root(Options),
+    /// The parts that are not supported, and the other options.
+    Unsupported(String, Options),
+}
 
 impl Collation {
     /// The collation that compares texts by their bytes.
@@ -35,6 +45,7 @@ impl Collation {
     pub fn parse(collation: &RawDocument) -> Result<Collation> {
         let collation = value::checked(collation)?;
         let fields = value::members(collation)?;
+        let mut lacking = Vec::new();
         match raw::find(collation, "locale")?.and_then(|locale| locale.str()) {
             None if fields.is_empty() => return Ok(Collation::simple()),
             None => return Err(invalid("a collation needs a locale, as in {locale: 'en'}")),
@@ -46,7 +57,7 @@ impl Collation {
                 ));
             }
             Some(locale) if LOCALES.contains(&locale) => {}
-            Some(locale) => return Err(unsupported(format!("the collation locale {}", quoted(locale)), CURE)),
+            Some(locale) => lacking.push(format!("locale {}", quoted(locale))),
         }
         let mut options = Options {
             strength: 3,
@@ -57,11 +68,9 @@ impl Collation {
                 (b"strength", _, _, Some(strength @ 1..=5)) => options.strength = strength,
                 (b"caseLevel", _, Some(on), _) => options.case_level = on,
                 (b"numericOrdering", _, Some(on), _) => options.numeric = on,
-                (b"backwards", _, Some(true), _) => return Err(unsupported("the collation option backwards", CURE)),
+                (b"backwards", _, Some(true), _) => lacking.push("option backwards".to_owned()),
                 (b"caseFirst", Some(first @ ("upper" | "lower")), ..) => options.upper_first = Some(first == "upper"),
-                (b"alternate", Some("shifted"), ..) => {
-                    return Err(unsupported("the collation option alternate: 'shifted'", CURE));
-                }
+                (b"alternate", Some("shifted"), ..) => lacking.push("option alternate: 'shifted'".to_owned()),
                 // `maxVariable` applies only to `shifted`, and `normalization` only to texts that `root` refuses.
                 (b"locale", ..)
                 | (b"caseFirst", Some("off"), ..)
@@ -70,9 +79,7 @@ impl Collation {
                 | (b"maxVariable", Some("punct" | "space"), ..)
                 | (b"normalization", _, Some(_), _)
                 | (b"version", Some("57.1"), ..) => {}
-                (b"version", Some(version), ..) => {
-                    return Err(unsupported(format!("the collation version {}", quoted(version)), CURE));
-                }
+                (b"version", Some(version), ..) => lacking.push(format!("version {}", quoted(version))),
                 (name, ..) => {
                     return Err(invalid(format!(
                         "the collation option {} is unknown or has a wrong value",
@@ -81,12 +88,16 @@ impl Collation {
                 }
             }
         }
+        if !lacking.is_empty() {
+            let what = format!("the collation {}", lacking.join(" with "));
+            return Ok(Collation(Some(Rules::Unsupported(what, options))));
+        }
         if options.upper_first.is_some() && options.strength < 3 && !options.case_level {
             return Err(invalid(
                 "the collation option caseFirst needs caseLevel, or a strength above 2",
             ));
         }
-        Ok(Collation(Some(options)))
+        Ok(Collation(Some(Rules::Root(options))))
     }
 
     /// Whether texts are compared by their bytes.
@@ -104,29 +115,70 @@ impl Collation {
 
     /// A key that compares as the value does.
     pub(crate) fn key(&self, value: Element<'_>) -> Result<DocumentKey> {
-        let Some(options) = &self.0 else {
-            return Ok(DocumentKey::of_id(value.kind, value.value)?);
+        let bounds = self.bounds(value)?;
+        bounds.require_exact().map(|()| bounds.low)
+    }
+
+    /// What is known about the key of a value.
+    pub(crate) fn bounds(&self, value: Element<'_>) -> Result<Bounds> {
+        let simple = || DocumentKey::of_id(value.kind, value.value);
+        let Some(rules) = &self.0 else {
+            return Ok(Bounds {
+                low: simple()?,
+                doubt: None,
+            });
         };
-        let mut replaced = Vec::new();
-        replace_texts(&mut replaced, value, options, 0)?;
-        Ok(DocumentKey::of_id(value.kind, &replaced)?)
+        let bound = |is_high: bool| {
+            let (mut replaced, mut doubt) = (Vec::new(), None);
+            let mut key = |text: &str| {
+                rules.key(text).unwrap_or_else(|([low, high], error)| {
+                    doubt.get_or_insert(error);
+                    if is_high { high } else { low }
+                })
+            };
+            replace_texts(&mut replaced, value, &mut key, 0)?;
+            Result::Ok((DocumentKey::of_id(value.kind, &replaced)?, doubt))
+        };
+        let (low, error) = bound(false)?;
+        let doubt = match error {
+            Some(error) => Some(Box::new(Doubt {
+                high: bound(true)?.0,
+                simple: simple()?,
+                error,
+            })),
+            None => None,
+        };
+        Ok(Bounds { low, doubt })
     }
 }
 
-fn replace_texts(out: &mut Vec<u8>, value: Element<'_>, options: &Options, depth: usize) -> Result<()> {
+impl Rules {
+    /// The key of a text, or its bounds and why it is not known.
+    fn key(&self, text: &str) -> std::result::Result<Vec<u8>, ([Vec<u8>; 2], QueryError)> {
+        match self {
+            Rules::Unsupported(what, _) => Err((root::unbounded(), unsupported(what, CURE))),
+            Rules::Root(options) => root::key(text, options).map_err(|character| {
+                let what = format!(
+                    "the character {character:?} (U+{:04X}) under a collation",
+                    u32::from(character)
+                );
+                (root::bounds(text, character, options), unsupported(what, CURE))
+            }),
+        }
+    }
+}
+
+fn replace_texts(
+    out: &mut Vec<u8>,
+    value: Element<'_>,
+    key: &mut dyn FnMut(&str) -> Vec<u8>,
+    depth: usize,
+) -> Result<()> {
     if value.kind == kind::SYMBOL {
         // The server applies the collation to a symbol in some operations and not in others.
         return Err(unsupported("a value of the type symbol under a collation", CURE));
     } else if let Some(text) = value.text() {
-        let key = root::key(&String::from_utf8_lossy(text), options).map_err(|character| {
-            unsupported(
-                format!(
-                    "the character {character:?} (U+{:04X}) under a collation",
-                    u32::from(character)
-                ),
-                CURE,
-            )
-        })?;
+        let key = key(&String::from_utf8_lossy(text));
         out.extend_from_slice(&(key.len() as u32 + 1).to_le_bytes());
         out.extend_from_slice(&key);
         out.push(0);
@@ -138,7 +190,7 @@ fn replace_texts(out: &mut Vec<u8>, value: Element<'_>, options: &Options, depth
         for member in raw::elements(container) {
             let member = member?;
             raw::name(out, member.kind, member.name);
-            replace_texts(out, member, options, depth + 1)?;
+            replace_texts(out, member, key, depth + 1)?;
         }
         writer.end(out)?;
     } else {

@@ -5,6 +5,7 @@ use headwater_model::limits;
 use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
 
+use crate::collation::Bounds;
 use crate::error::{Result, at_most, invalid};
 use crate::{Collation, QueryError, value};
 
@@ -92,10 +93,20 @@ impl Value {
         if self.is_missing() { Value::null() } else { self }
     }
 
-    /// A key that compares as the value does. A missing value compares like undefined.
+    /// A key that compares as the value does.
     pub fn key(&self, collation: &Collation) -> Result<DocumentKey> {
+        collation.key(self.compared())
+    }
+
+    /// What is known about that key.
+    pub fn bounds(&self, collation: &Collation) -> Result<Bounds> {
+        collation.bounds(self.compared())
+    }
+
+    /// A missing value compares like undefined.
+    fn compared(&self) -> Element<'_> {
         let kind = if self.is_missing() { kind::UNDEFINED } else { self.kind };
-        collation.key(Element { kind, ..self.element() })
+        Element { kind, ..self.element() }
     }
 
     pub fn type_name(&self) -> &'static str {

@@ -7,7 +7,7 @@ use bson::RawDocument;
 use headwater_model::limits;
 use headwater_oplog::raw::{self, Element, kind};
 
-use crate::error::{Result, at_most, invalid, quoted, unsupported};
+use crate::error::{QueryError, Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, Reached};
 use crate::{Collation, interrupt, value};
 
@@ -39,14 +39,35 @@ struct Field {
     descending: bool,
 }
 
-/// The place of a document in a [`Sort`]: the smaller key comes first, also in a descending sort.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SortKey(pub(crate) Vec<u8>);
+/// The place of a document in a [`Sort`], by which [`Sorted`](crate::Sorted) orders it.
+#[derive(Clone, Debug, Default)]
+pub struct SortKey {
+    /// The smaller bytes come first, also in a descending sort.
+    pub(crate) low: Vec<u8>,
+    /// If the collation gives only bounds: the upper one, and the error for an order that they do not decide.
+    pub(crate) doubt: Option<Box<(Vec<u8>, QueryError)>>,
+}
 
 impl SortKey {
-    /// The bytes, which have the order of the keys.
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+    /// Whether the collation has weighed all of its texts.
+    pub fn is_exact(&self) -> bool {
+        self.doubt.is_none()
+    }
+
+    fn high(&self) -> &[u8] {
+        self.doubt.as_ref().map_or(&self.low, |doubt| &doubt.0)
+    }
+
+    fn min(self, other: SortKey) -> SortKey {
+        let (mut first, second) = if self.low <= other.low {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        if let Some(doubt) = first.doubt.as_mut().filter(|doubt| second.high() < &doubt.0[..]) {
+            doubt.0 = second.high().to_vec();
+        }
+        first
     }
 }
 
@@ -101,7 +122,10 @@ impl Sort {
                 .map(|(cursor, position)| cursor.enter(element, *position, as_a_whole));
             let next = next.collect::<Result<Vec<_>>>()?;
             if first.is_none() || !is_constant {
-                first = first.into_iter().chain([self.first_key(&next, steps)?]).min();
+                first = first
+                    .into_iter()
+                    .chain([self.first_key(&next, steps)?])
+                    .reduce(SortKey::min);
             }
         }
         Ok(first.unwrap_or_default())
@@ -124,19 +148,25 @@ impl Sort {
     }
 
     fn encode(&self, cursors: &[Cursor<'_>]) -> Result<SortKey> {
-        let mut key = Vec::new();
+        let mut key = SortKey::default();
         for (cursor, field) in cursors.iter().zip(&self.fields) {
             // No key is a prefix of another, so inverted bytes have the reverse order.
             let mask = if field.descending { 0xFF } else { 0 };
-            key.extend(
-                self.collation
-                    .key(cursor.at.value)?
-                    .as_bytes()
-                    .iter()
-                    .map(|byte| byte ^ mask),
-            );
+            let bounds = self.collation.bounds(cursor.at.value)?;
+            let mut ends = [&bounds.low, bounds.high()];
+            if field.descending {
+                ends.reverse();
+            }
+            let [low, high] = ends.map(|end| end.as_bytes().iter().map(|byte| byte ^ mask));
+            if let Err(error) = bounds.require_exact() {
+                key.doubt.get_or_insert_with(|| Box::new((key.low.clone(), error)));
+            }
+            key.low.extend(low);
+            if let Some(doubt) = &mut key.doubt {
+                doubt.0.extend(high);
+            }
         }
-        Ok(SortKey(key))
+        Ok(key)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::SortKey;
+use crate::error::{QueryError, Result};
 
 /// Memory of a document beside its bytes: the node of the map, and the allocations of key and document.
 const OVERHEAD: usize = 128;
@@ -10,10 +11,25 @@ const OVERHEAD: usize = 128;
 /// The first documents in the order of their keys; those with equal keys in the order in which they were added.
 #[derive(Debug)]
 pub struct Sorted {
-    documents: BTreeMap<(SortKey, u64), Vec<u8>>,
+    documents: BTreeMap<(Vec<u8>, u64), Entry>,
+    /// The least key of the documents beyond the limit.
+    first_removed: Option<Vec<u8>>,
     limit: u64,
     added: u64,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    document: Vec<u8>,
+    /// As in [`SortKey`].
+    doubt: Option<Box<(Vec<u8>, QueryError)>>,
+}
+
+impl Entry {
+    fn bytes(&self, key: &[u8]) -> usize {
+        key.len() + self.document.len() + OVERHEAD + self.doubt.as_ref().map_or(0, |doubt| doubt.0.len() + OVERHEAD)
+    }
 }
 
 impl Sorted {
@@ -21,6 +37,7 @@ impl Sorted {
     pub fn new(limit: u64) -> Sorted {
         Sorted {
             documents: BTreeMap::new(),
+            first_removed: None,
             limit,
             added: 0,
             bytes: 0,
@@ -29,14 +46,18 @@ impl Sorted {
 
     /// Adds a document, and removes the last one if they are too many.
     pub fn add(&mut self, key: SortKey, document: &[u8]) {
-        let size = |key: &SortKey, document: &[u8]| key.as_bytes().len() + document.len() + OVERHEAD;
+        let entry = Entry {
+            document: document.to_vec(),
+            doubt: key.doubt,
+        };
         self.added += 1;
-        self.bytes += size(&key, document);
-        self.documents.insert((key, self.added), document.to_vec());
+        self.bytes += entry.bytes(&key.low);
+        self.documents.insert((key.low, self.added), entry);
         if self.documents.len() as u64 > self.limit
             && let Some(((key, _), last)) = self.documents.pop_last()
         {
-            self.bytes -= size(&key, &last);
+            self.bytes -= last.bytes(&key);
+            self.first_removed = self.first_removed.take().into_iter().chain([key]).min();
         }
     }
 
@@ -45,8 +66,20 @@ impl Sorted {
         self.bytes
     }
 
-    /// Removes the first document.
-    pub fn pop(&mut self) -> Option<Vec<u8>> {
-        self.documents.pop_first().map(|(_, document)| document)
+    /// Removes the first document. It fails if the collation does not decide which one that is.
+    pub fn pop(&mut self) -> Result<Option<Vec<u8>>> {
+        let Some((_, first)) = self.documents.pop_first() else {
+            return Ok(None);
+        };
+        let next = self
+            .documents
+            .keys()
+            .next()
+            .map(|(key, _)| key)
+            .or(self.first_removed.as_ref());
+        match first.doubt {
+            Some(doubt) if next.is_some_and(|next| *next <= doubt.0) => Err(doubt.1),
+            _ => Ok(Some(first.document)),
+        }
     }
 }

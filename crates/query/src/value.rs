@@ -88,15 +88,19 @@ pub fn length(array: &[u8]) -> Result<usize> {
     raw::elements(array).map(|element| Ok(element.map(|_| 1)?)).sum()
 }
 
-/// Whether `test` holds for any item. It stops at the first one, or at an error.
+/// Whether `test` holds for any item. It stops at the first one, or at an error. An item that is not supported is an error
+/// only if no other decides.
 pub fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Result<bool>) -> Result<bool> {
+    let mut otherwise = Ok(false);
     for item in items {
         interrupt::check()?;
-        if test(item)? {
-            return Ok(true);
+        match test(item) {
+            Ok(false) => {}
+            Err(error @ QueryError::Unsupported { .. }) => otherwise = otherwise.and(Err(error)),
+            decided => return decided,
         }
     }
-    Ok(false)
+    otherwise
 }
 
 /// Whether `test` holds for all items.

@@ -24,7 +24,7 @@ pub enum Source {
     Nothing,
     Scan(Scan),
     /// The daemon only counts, and this stage makes a document of the number.
-    Count(Scan, Collector),
+    Count(Scan, Box<Collector>),
     CollectionStatistics(RawDocumentBuf),
     IndexStatistics,
 }
@@ -114,7 +114,7 @@ fn delegate(stages: &mut Vec<Stage>, is_capped: bool, context: &Context, collati
     scan.limit = Stage::needed(stages);
     let counts = matches!(stages.first(), Some(Stage::Collect(collector)) if collector.of_count(1).is_some());
     match counts.then(|| stages.remove(0)) {
-        Some(Stage::Collect(collector)) => Source::Count(scan, collector),
+        Some(Stage::Collect(collector)) => Source::Count(scan, Box::new(collector)),
         _ => Source::Scan(scan),
     }
 }

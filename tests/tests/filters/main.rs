@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
-use headwater_query::{Collation, Sort};
+use headwater_query::{Collation, Filter, Sort};
 use headwater_tests::TestEnvironment;
 
 use generator::{CLAUSE_OPERATORS, FIELD_OPERATORS, Generator, LOCALES, document};
@@ -65,6 +65,15 @@ async fn generated_questions_get_the_answers_of_a_server() -> Result<()> {
     Ok(())
 }
 
+/// A document for each text.
+fn numbered(texts: &[String]) -> Vec<Document> {
+    texts
+        .iter()
+        .zip(0..)
+        .map(|(text, id)| doc! { "_id": id, "a": text })
+        .collect()
+}
+
 /// Every operator and part of a question, and whether this question uses it.
 fn features(question: &Document) -> impl Iterator<Item = (String, bool)> {
     let operators = |part: &'static str, names: Vec<&'static str>| {
@@ -84,7 +93,10 @@ async fn every_accepted_character_is_collated_as_by_a_server() -> Result<()> {
         &raw(&doc! { "a": 1 })?,
         &Collation::parse(&raw(&doc! { "locale": "en" })?)?,
     )?;
-    let is_accepted = |text: &String| sort.key(bson::rawdoc! { "a": text.as_str() }.as_bytes()).is_ok();
+    let is_accepted = |text: &String| {
+        sort.key(bson::rawdoc! { "a": text.as_str() }.as_bytes())
+            .is_ok_and(|key| key.is_exact())
+    };
     let characters: Vec<String> = ('\0'..='\u{ffff}').map(String::from).filter(is_accepted).collect();
     ensure!(
         characters.len() > 700,
@@ -115,15 +127,7 @@ async fn every_accepted_character_is_collated_as_by_a_server() -> Result<()> {
 
     let env = TestEnvironment::new().await?;
     let mut oracle = Oracle::of(&env, WITH_ICU_57).await?;
-    oracle
-        .load(
-            texts
-                .iter()
-                .zip(0..)
-                .map(|(text, id)| doc! { "_id": id, "a": text })
-                .collect(),
-        )
-        .await?;
+    oracle.load(numbered(&texts)).await?;
     // Both directions of `_id` together show which texts are equal.
     for (collation, direction) in collations.iter().flat_map(|each| [(each, 1), (each, -1)]) {
         let question = doc! { "sort": { "a": 1, "_id": direction }, "collation": collation };
@@ -132,6 +136,48 @@ async fn every_accepted_character_is_collated_as_by_a_server() -> Result<()> {
             "{question} was refused"
         );
     }
+    oracle.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_about_other_characters_are_those_of_a_server() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (mut oracle, mut generator) = (Oracle::of(&env, WITH_ICU_57).await?, generator()?);
+    let english = doc! { "locale": "en" };
+    let filter = Filter::parse(&raw(&doc! { "a": "a" })?, &Collation::parse(&raw(&english)?)?)?;
+    let has_bounds = |text: &String| filter.matches(bson::rawdoc! { "a": text.as_str() }.as_bytes()).is_ok();
+    let characters: Vec<_> = ('\0'..='\u{1ffff}').map(String::from).filter(has_bounds).collect();
+    ensure!(characters.len() > 30_000);
+    oracle.load(numbered(&characters)).await?;
+    for bound in ["яя", "¤", "|я"] {
+        oracle
+            .compare(&doc! { "filter": { "a": { "$lt": bound } }, "collation": &english })
+            .await?;
+    }
+    let alphabet: Vec<_> = "aAbbtl19иий李王😀™ａ٣·\u{306}\u{334}\u{200d}"
+        .chars()
+        .map(String::from)
+        .collect();
+    let (rounds, mut answered) = (300 * scale(), 0);
+    for _ in 0..rounds {
+        let [a, b, c, operand] = [(); 4].map(|()| generator.text_of(&alphabet));
+        oracle
+            .load(vec![doc! { "_id": 1, "a": a }, doc! { "_id": 2, "a": [b, c] }])
+            .await?;
+        for mut question in [
+            doc! { "filter": { "a": &operand } },
+            doc! { "filter": { "a": { "$lte": &operand } } },
+            doc! { "sort": { "a": 1, "_id": 1 } },
+            doc! { "sort": { "a": -1, "_id": 1 }, "limit": 1 },
+        ] {
+            question.insert("collation", generator.collation());
+            if oracle.is_answered(&question) {
+                answered += 1;
+                oracle.compare(&question).await?;
+            }
+        }
+    }
+    ensure!(answered > rounds, "only {answered} questions were answered");
     oracle.finish()
 }
 

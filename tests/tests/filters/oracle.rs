@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::{Document, RawDocumentBuf, doc};
 use headwater_oplog::DocumentKey;
-use headwater_query::{Collation, Filter, Projection, Sort};
+use headwater_query::{Collation, Filter, Projection, Sort, Sorted};
 use headwater_tests::wire::Wire;
 use headwater_tests::{Mongod, MongodSpec, TestEnvironment};
 
@@ -96,6 +96,11 @@ impl Oracle {
         Ok(Outcome::Different)
     }
 
+    /// Whether the crate answers a question.
+    pub fn is_answered(&self, question: &Document) -> bool {
+        self.ask_crate(question, &mut false).is_ok()
+    }
+
     /// Fails with the shortest differences, if there are any.
     pub fn finish(mut self) -> Result<()> {
         let (count, version) = (self.differences.len(), &self.mongod.spec().release);
@@ -143,21 +148,24 @@ impl Oracle {
             ranges.is_sorted_by(|one, next| one.to.is_some() && one.to < next.from),
             "{question}: {ranges:?}"
         );
-        let mut found = Vec::new();
+        let limit = question.get_i32("limit").map_or(u64::MAX, |limit| limit as u64);
+        let (mut by_id, mut sorted) = (Vec::new(), Sorted::new(limit));
         for (key, document) in &self.documents {
             let is_in_range = ranges.iter().any(|range| range.contains(key));
             *skips_keys |= !is_in_range;
             if filter.matches(document)? {
                 assert!(is_in_range, "{question}: {key:?} is not in {ranges:?}");
-                found.push((sort.key(document)?, projection.apply(document)?));
+                let projected = projection.apply(document)?;
+                sorted.add(sort.key(document)?, &projected);
+                by_id.push(projected);
             }
         }
+        let found: Vec<_> = std::iter::from_fn(|| sorted.pop().transpose()).collect::<Result<_, _>>()?;
         assert!(
-            !sort.is_by_id() || found.is_sorted_by_key(|(key, _)| key),
+            !sort.is_by_id() || by_id.starts_with(&found),
             "{question} is not sorted by _id"
         );
-        found.sort();
-        Ok(found.into_iter().map(|(_, document)| document).collect())
+        Ok(found)
     }
 }
 

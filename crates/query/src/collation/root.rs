@@ -1,7 +1,7 @@
 //! Collation keys by the Unicode Collation Algorithm, in the root order of ICU 57, which MongoDB uses.
 //!
-//! The tables cover the common Latin, Greek and Cyrillic letters and the usual punctuation. Any other character is
-//! refused, because a guess at its weight would give wrong answers.
+//! The tables cover the common Latin, Greek and Cyrillic letters and the usual punctuation. Any other character has
+//! only bounds, because a guess at its weight would give wrong answers.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -144,6 +144,48 @@ pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
         key.extend(text.nfd().collect::<String>().bytes());
     }
     Ok(key)
+}
+
+/// A lower and an upper bound for the key of a text, from the primary weights up to its first unsupported character.
+pub fn bounds(text: &str, unsupported: char, options: &Options) -> [Vec<u8>; 2] {
+    let primary = Options {
+        strength: 1,
+        case_level: false,
+        ..*options
+    };
+    let weights = |text| key(text, &primary).unwrap_or_default();
+    let mut known = text.split(unsupported).next().unwrap_or_default();
+    let next = match unsupported {
+        // Letters of scripts that follow Cyrillic: Armenian, Hebrew, Arabic, Devanagari, Thai, Georgian, kana, Han, Hangul.
+        '\u{531}'..='\u{556}'
+        | '\u{561}'..='\u{586}'
+        | '\u{5d0}'..='\u{5ea}'
+        | '\u{621}'..='\u{63a}'
+        | '\u{641}'..='\u{64a}'
+        | '\u{904}'..='\u{939}'
+        | '\u{e01}'..='\u{e2e}'
+        | '\u{e40}'..='\u{e44}'
+        | '\u{10d0}'..='\u{10fa}'
+        | '\u{3041}'..='\u{3096}'
+        | '\u{30a1}'..='\u{30fa}'
+        | '\u{4e00}'..='\u{9fff}'
+        | '\u{ac00}'..='\u{d7a3}' => [vec![u8::MAX - 1], vec![u8::MAX]],
+        // The emoji that ICU 57 knows are among the symbols.
+        '\u{1f300}'..='\u{1f579}' | '\u{1f600}'..='\u{1f64f}' => [weights("~"), weights("¤")],
+        _ => {
+            // It may continue a number, or make й of и.
+            known = known.trim_end_matches(|last: char| {
+                last.is_ascii_digit() || canonical_combining_class(last) != 0 || "иИѝЍӣӢӥӤ".contains(last)
+            });
+            [Vec::new(), vec![u8::MAX]]
+        }
+    };
+    key(known, &primary).map_or_else(|_| unbounded(), |known| next.map(|next| [&known[..], &next].concat()))
+}
+
+/// The bounds of every key.
+pub fn unbounded() -> [Vec<u8>; 2] {
+    [Vec::new(), vec![u8::MAX]]
 }
 
 /// Separates the accents from their letters.

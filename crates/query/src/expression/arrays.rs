@@ -9,6 +9,7 @@ use headwater_oplog::raw::kind;
 use crate::Context;
 use crate::error::{Result, at_most, invalid};
 use crate::owned::Value;
+use crate::value::any;
 
 /// A negative position counts from the end.
 pub fn item(array: &Value, position: i64) -> Result<Value> {
@@ -68,6 +69,13 @@ pub fn range(arguments: &[Value]) -> Result<Value> {
     // An item of a long array takes 13 bytes with its name.
     at_most(count as usize, limits::BSON_MAX_BYTES / 13, "numbers in a $range")?;
     Value::array((0..count).map(|index| Value::narrowest(start + index * step)))
+}
+
+pub fn contains(array: &Value, wanted: &Value, context: &Context) -> Result<bool> {
+    let wanted = wanted.bounds(&context.collation)?;
+    any(array.items()?, |item| {
+        Ok(item.bounds(&context.collation)?.compare(&wanted)?.is_eq())
+    })
 }
 
 /// The first of each group of equal items.

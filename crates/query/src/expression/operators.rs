@@ -85,7 +85,7 @@ pub static OPERATORS: &[(&str, Arguments, Function)] = &[
     ("$concatArrays", ANY, |a, _| unless_null(a, arrays::concat)),
     ("$reverseArray", ONE, |a, _| unless_null(a, |a| Value::array(a[0].items()?.into_iter().rev()))),
     ("$range", Listed(2, 3), |a, _| arrays::range(a)),
-    ("$in", TWO, |a, c| Ok(arrays::set(&a[1], c)?.contains_key(&a[0].key(&c.collation)?).into())),
+    ("$in", TWO, |a, c| arrays::contains(&a[1], &a[0], c).map(Value::from)),
     ("$anyElementTrue", ONE, |a, _| Ok(a[0].items()?.iter().any(Value::is_truthy).into())),
     ("$allElementsTrue", ONE, |a, _| Ok(a[0].items()?.iter().all(Value::is_truthy).into())),
     ("$setUnion", ANY, |a, c| unless_null(a, |a| Value::array(arrays::set(&arrays::concat(a)?, c)?.into_values()))),
@@ -125,7 +125,9 @@ pub static OPERATORS: &[(&str, Arguments, Function)] = &[
 ];
 
 fn compare(pair: &[Value], context: &Context) -> Result<Ordering> {
-    Ok(pair[0].key(&context.collation)?.cmp(&pair[1].key(&context.collation)?))
+    pair[0]
+        .bounds(&context.collation)?
+        .compare(&pair[1].bounds(&context.collation)?)
 }
 
 /// Null if any argument is null or missing.

@@ -3,12 +3,12 @@
 use std::cmp::Ordering;
 
 use headwater_model::limits;
-use headwater_oplog::DocumentKey;
 use headwater_oplog::raw::{self, Element, kind};
 
 use super::arguments;
 use super::predicate::{Comparison, Predicate, Set};
 use super::{Clause, Condition, ElementMatch};
+use crate::collation::Bounds;
 use crate::error::{ON_A_SERVER, Result, at_most, invalid, quoted, unsupported};
 use crate::path::{self, DBREF_FIELDS};
 use crate::pattern::Pattern;
@@ -198,13 +198,13 @@ impl<'a> Parser<'a> {
         }))
     }
 
-    fn operand(&self, value: Element<'_>) -> Result<DocumentKey> {
+    fn operand(&self, value: Element<'_>) -> Result<Bounds> {
         if value.kind == kind::UNDEFINED {
             return Err(invalid(
                 "a filter cannot compare with undefined: use null or {$type: 'undefined'}",
             ));
         }
-        self.context.collation.key(value)
+        self.context.collation.bounds(value)
     }
 
     fn regex(&mut self, regex: Element<'_>, options: Option<Element<'_>>) -> Result<Condition> {

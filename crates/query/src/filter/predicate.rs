@@ -9,6 +9,7 @@ use headwater_oplog::raw::{Element, kind};
 
 use super::ElementMatch;
 use crate::Collation;
+use crate::collation::Bounds;
 use crate::error::Result;
 use crate::pattern::Pattern;
 use crate::value::{self, any};
@@ -65,15 +66,32 @@ impl Predicate {
 pub struct Set {
     /// The keys of the values under the collation.
     pub keys: BTreeSet<DocumentKey>,
+    /// The values whose keys are not known.
+    pub inexact: Vec<Bounds>,
     pub patterns: Vec<Pattern>,
     /// The classes of the values. A value of another class needs no key.
     classes: BTreeSet<u8>,
 }
 
 impl Set {
-    pub fn insert(&mut self, kind: u8, key: DocumentKey) {
+    pub fn insert(&mut self, kind: u8, key: Bounds) {
         self.classes.insert(class(kind));
-        self.keys.insert(key);
+        if key.doubt.is_some() {
+            self.inexact.push(key);
+        } else {
+            self.keys.insert(key.low);
+        }
+    }
+
+    fn has_key(&self, key: &Bounds) -> Result<bool> {
+        let nearest = self.keys.range(&key.low..=key.high()).next();
+        if nearest.is_some() && key.doubt.is_none() {
+            return Ok(true);
+        }
+        let nearest = nearest.cloned().map(|low| Bounds { low, doubt: None });
+        any(nearest.iter().chain(&self.inexact), |member| {
+            Ok(key.compare(member)?.is_eq())
+        })
     }
 
     fn has_class_of(&self, kind: u8) -> bool {
@@ -84,7 +102,7 @@ impl Set {
         if value.kind == kind::UNDEFINED {
             return Ok(self.has_class_of(kind::NULL));
         }
-        let is_member = self.has_class_of(value.kind) && self.keys.contains(&collation.key(value)?);
+        let is_member = self.has_class_of(value.kind) && self.has_key(&collation.bounds(value)?)?;
         Ok(is_member || any(&self.patterns, |pattern| pattern.matches(value))?)
     }
 }
@@ -98,7 +116,7 @@ pub struct Comparison {
     /// The type of the operand.
     pub kind: u8,
     /// The key of the operand under the collation.
-    pub key: DocumentKey,
+    pub key: Bounds,
     /// NaN sorts before all numbers, but in a filter it is neither less nor greater than any.
     pub is_nan: bool,
 }
@@ -108,7 +126,7 @@ impl Comparison {
         if class(value.kind) != class(self.kind) {
             return Ok(self.holds_for_other_class(value.kind));
         }
-        Ok(match collation.key(value)?.cmp(&self.key) {
+        Ok(match collation.bounds(value)?.compare(&self.key)? {
             Ordering::Equal => self.inclusive,
             side => side == self.side && !self.is_nan && !value::is_nan(value),
         })

@@ -54,10 +54,14 @@ fn of_condition(condition: &Condition, collation: &Collation) -> Vec<KeyRange> {
         Condition::And(conditions) => intersection(conditions.iter().map(|each| of_condition(each, collation))),
         Condition::Is(Predicate::In(set)) => {
             let texts = set.patterns.first().map(|_| of_class(class(kind::STRING)));
-            union(set.keys.iter().map(|key| equal_to(key, collation)).chain(texts))
+            let keys = set.keys.iter().chain(set.inexact.iter().map(|bounds| &bounds.low));
+            union(keys.map(|key| equal_to(key, collation)).chain(texts))
         }
         Condition::Is(Predicate::Compare(comparison)) if !matches!(comparison.kind, kind::MIN_KEY | kind::MAX_KEY) => {
-            let (equal, class) = (equal_to(&comparison.key, collation), of_class(class(comparison.kind)));
+            let (equal, class) = (
+                equal_to(&comparison.key.low, collation),
+                of_class(class(comparison.kind)),
+            );
             let (from, to) = if comparison.side.is_lt() {
                 (class.from, equal.to)
             } else {

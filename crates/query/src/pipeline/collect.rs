@@ -95,7 +95,10 @@ impl Collector {
             State::Sort(sort, sorted) => {
                 let key = match sort {
                     Some(sort) => sort.key(&document)?,
-                    None => SortKey(self.context.random()?.to_le_bytes().to_vec()),
+                    None => SortKey {
+                        low: self.context.random()?.to_le_bytes().to_vec(),
+                        doubt: None,
+                    },
                 };
                 sorted.add(key, &document);
                 Ok(sorted.bytes())
@@ -121,7 +124,7 @@ impl Collector {
     pub fn finish(self) -> Produced {
         match self.state {
             State::Sort(_, mut sorted) => {
-                Box::new(iter::from_fn(move || sorted.pop().map(|document| Ok(document.into()))))
+                Box::new(iter::from_fn(move || sorted.pop().transpose()).map(|document| document.map(Bytes::from)))
             }
             State::Group(mut groups) => Box::new(iter::from_fn(move || {
                 let (_, (id, accumulators)) = groups.groups.pop_first()?;

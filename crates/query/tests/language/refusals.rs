@@ -26,15 +26,27 @@ fn what_is_not_supported_is_named() {
         ("projection: {a: '$b', c: {$slice: 1}}", "computed field"),
         ("projection: {a: {$meta: 'textScore'}}", "$meta"),
         ("filter: {'a.': 1}", "final dot"),
-        ("collation: {locale: 'fr', backwards: true}", "backwards"),
+        (
+            "collation: {locale: 'fr', backwards: true}, filter: {a: 'x'}, document: {a: 'y'}",
+            "backwards",
+        ),
         ("collation: {locale: 'simple', strength: 1}", "option"),
-        ("collation: {locale: 'en', version: '75.1'}", "75.1"),
+        (
+            "collation: {locale: 'en', version: '75.1'}, filter: {a: 'x'}, document: {a: 'y'}",
+            "75.1",
+        ),
         ("sort: {$natural: -1}", "$natural"),
         ("sort: {a: {$meta: 'textScore'}}", "$meta"),
-        ("collation: {locale: 'sv'}", "\"sv\""),
-        ("collation: {locale: 'en', alternate: 'shifted'}", "shifted"),
         (
-            "collation: {locale: 'en'}, filter: {a: 'x'}, document: {a: '日'}",
+            "collation: {locale: 'sv'}, filter: {a: 'x'}, document: {a: 'y'}",
+            "\"sv\"",
+        ),
+        (
+            "collation: {locale: 'en', alternate: 'shifted'}, filter: {a: 'x'}, document: {a: 'y'}",
+            "shifted",
+        ),
+        (
+            "collation: {locale: 'en'}, filter: {a: '本'}, document: {a: '日'}",
             "U+65E5",
         ),
         (
@@ -164,5 +176,21 @@ fn a_search_in_windows_finds_what_a_plain_search_finds() {
                 "{filter}"
             );
         }
+    }
+}
+
+#[test]
+fn a_collation_is_no_error_where_the_answer_does_not_depend_on_it() {
+    for (locale, filter, is_found) in [
+        ("sv", "{n: 1}", true),
+        ("sv", "{a: '李'}", true),
+        ("sv", "{a: 'x', n: 2}", false),
+        ("sv", "{$or: [{a: 'x'}, {n: 1}]}", true),
+        ("en", "{a: {$in: ['greta', 'x李']}}", false),
+        ("en", "{$expr: {$gt: ['$a', 'z']}}", true),
+        ("en", "{$expr: {$in: ['$a', ['王', '李']]}}", true),
+    ] {
+        let question = format!("collation: {{locale: '{locale}'}}, filter: {filter}, document: {{a: '李', n: 1}}");
+        assert_eq!(matches(&question), Ok(is_found), "{question}");
     }
 }

@@ -137,7 +137,7 @@ impl Resumable for Query {
                 }
             }
         }
-        while let Some(document) = self.sorted.pop() {
+        while let Some(document) = self.sorted.pop().map_err(Refusal::invalid)? {
             self.send(&document, out).await?;
         }
         out.send(PastLine::Count(self.found.min(limit))).await

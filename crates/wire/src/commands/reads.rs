@@ -3,8 +3,8 @@
 use bson::{RawArrayBuf, RawDocumentBuf, cstr, rawdoc};
 use futures::TryStreamExt;
 use headwater_oplog::raw;
+use headwater_query::Context;
 use headwater_query::pipeline::{Collector, Stage, Transform};
-use headwater_query::{Collation, Context};
 use tokio::time::Instant;
 
 use super::{Command, read_only};
@@ -98,24 +98,11 @@ fn planned(command: &Command<'_>) -> Result<(Run, Plan)> {
     // An aggregation of a whole database has no collection. Its first stage is refused by name.
     let name = command.namespace();
     let run = command.run(match (command.document("collation")?, &name) {
-        (given, Ok(name)) if given.is_empty() => {
-            let default = command.server.remote.catalog.collation(name);
-            // A dump compares nothing, so it also works with a collation that is not supported.
-            if compares_nothing(command) && Collation::parse(&default).is_err() {
-                given.to_owned()
-            } else {
-                default
-            }
-        }
+        (given, Ok(name)) if given.is_empty() => command.server.remote.catalog.collation(name),
         (given, _) => given.to_owned(),
     })?;
     let stages = stages(command, &run.context)?;
     run.plan(&name?.coll, stages).map(|plan| (run, plan))
-}
-
-fn compares_nothing(command: &Command<'_>) -> bool {
-    let is_empty = |field| command.document(field).is_ok_and(|given| given.is_empty());
-    matches!(command.name, "find" | "count") && ["filter", "query", "sort", "projection"].into_iter().all(is_empty)
 }
 
 fn check_options(command: &Command<'_>) -> Result<()> {

@@ -62,7 +62,7 @@ async fn answers_equal(release: &str, is_asked: fn(&String) -> bool) -> Result<(
     }
     for line in [
         "create: 'names', collation: {locale: 'sv'}",
-        "insert: 'names', documents: [{_id: 1}]",
+        "insert: 'names', documents: [{_id: 1, a: 'z'}, {_id: 2, a: 'ä'}]",
     ] {
         server.command("swedish", &written(line)?).await?;
     }
@@ -79,10 +79,12 @@ async fn answers_equal(release: &str, is_asked: fn(&String) -> bool) -> Result<(
             (wanted, found) => wrong.push(format!("{line}\n  {:?}\n  {:?}", wanted.err(), found.err())),
         }
     }
-    // A collation that is not supported stops only the reads that may need it.
+    // A collation that is not supported stops only the reads that need it.
     for (line, is_answered) in [
         ("find: 'names'", true),
         ("count: 'names'", true),
+        ("find: 'names', filter: {_id: {$gt: 0}, a: /z/}, sort: {_id: -1}", true),
+        ("find: 'names', filter: {a: 'z'}", false),
         ("find: 'names', sort: {a: 1}", false),
     ] {
         assert_eq!(
