@@ -1,4 +1,6 @@
-//! Documents in Extended JSON as rows of a table or of CSV. Values are never parsed as numbers, which could round them.
+//! Documents in Extended JSON as rows of a table or of CSV. Integers are never parsed as doubles, which could round them.
+
+pub mod export;
 
 use serde::de::IgnoredAny;
 
@@ -15,6 +17,12 @@ pub fn fields(document: &str) -> Vec<(String, &str)> {
     fields
 }
 
+/// The texts of the items of a JSON array without white space.
+fn items(array: &str) -> impl Iterator<Item = &str> {
+    let first = array.strip_prefix('[').and_then(first_value);
+    std::iter::successors(first, |(_, rest)| first_value(rest)).map(|(item, _)| item)
+}
+
 /// The first JSON value, and what follows the separator after it.
 fn first_value(text: &str) -> Option<(&str, &str)> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
@@ -23,7 +31,7 @@ fn first_value(text: &str) -> Option<(&str, &str)> {
     Some((value, rest.get(1..)?))
 }
 
-/// The text of the value at a name or a dotted path.
+/// The text of the value at a name or a dotted path. In an array, a number is a position.
 pub fn value_at<'a>(fields: &[(String, &'a str)], path: &str) -> Option<&'a str> {
     fields
         .iter()
@@ -31,7 +39,9 @@ pub fn value_at<'a>(fields: &[(String, &'a str)], path: &str) -> Option<&'a str>
             "" => Some(*value),
             rest => {
                 let below = rest.strip_prefix('.')?;
-                value_at(&self::fields(value), below)
+                let mut members = self::fields(value);
+                members.extend(items(value).enumerate().map(|(at, item)| (at.to_string(), item)));
+                value_at(&members, below)
             }
         })
 }
@@ -47,7 +57,7 @@ pub fn names(documents: &[String]) -> Vec<String> {
 }
 
 /// The cells of a document; those of missing fields are empty.
-pub fn row(fields: &[(String, &str)], columns: &[String]) -> Vec<String> {
+pub fn row(fields: &[(String, &str)], columns: &[String], cell: fn(&str) -> String) -> Vec<String> {
     columns
         .iter()
         .map(|path| value_at(fields, path).map(cell).unwrap_or_default())
@@ -55,7 +65,7 @@ pub fn row(fields: &[(String, &str)], columns: &[String]) -> Vec<String> {
 }
 
 /// Strings, ObjectIds, dates and decimals as plain text; all else as JSON.
-fn cell(value: &str) -> String {
+pub fn cell(value: &str) -> String {
     let wrappers = ["{\"$oid\":", "{\"$date\":", "{\"$numberDecimal\":"];
     let inner = wrappers
         .iter()
@@ -63,15 +73,16 @@ fn cell(value: &str) -> String {
     serde_json::from_str(inner.unwrap_or(value)).unwrap_or_else(|_| value.to_owned())
 }
 
-/// A line of CSV, quoted as in RFC 4180.
+/// A line of CSV, quoted as in RFC 4180, and wherever mongoexport quotes.
 pub fn csv(cells: &[String]) -> String {
     // Readers skip an empty line, so a single empty cell needs quotes too.
-    let quoted = cells
-        .iter()
-        .map(|cell| match cell.contains([',', '"', '\n', '\r']) || cells == [""] {
-            true => format!("\"{}\"", cell.replace('"', "\"\"")),
-            false => cell.clone(),
-        });
+    let needs_quotes = |cell: &str| {
+        cell.contains([',', '"', '\n', '\r']) || cell.starts_with(char::is_whitespace) || cell == r"\." || cells == [""]
+    };
+    let quoted = cells.iter().map(|cell| match needs_quotes(cell) {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell.clone(),
+    });
     quoted.collect::<Vec<_>>().join(",")
 }
 
@@ -85,7 +96,7 @@ mod tests {
         assert_eq!(names(&[document.to_owned(), "{}".to_owned()]), ["_id", "a\"", "n", "o"]);
         let columns = ["_id", "a\"", "n", "none", "o.p", "o.q"].map(str::to_owned);
         assert_eq!(
-            csv(&row(&fields(document), &columns)),
+            csv(&row(&fields(document), &columns, cell)),
             "ab,\"x,\n\",0.30000000000000004,,\"[1,{}]\",null"
         );
     }

@@ -97,13 +97,17 @@ impl Query {
             collation: self.collation,
             limit: self.limit.or(screen),
             count: self.count,
-            canonical: self.canonical,
+            canonical: self.canonical || format == Format::Csv,
             options: self.limits.options(&source),
         };
         let mut answer = Answer::ask(client, &source, "query", &request).await?;
         let mut pages = Pages {
             format,
             listing: Listing::new(format, "documents"),
+            cell: match format {
+                Format::Csv if !self.canonical => columns::export::cell,
+                _ => columns::cell,
+            },
             are_columns_given: !self.fields.is_empty(),
             columns: self.fields,
             documents: Vec::new(),
@@ -137,6 +141,7 @@ impl Query {
 struct Pages {
     format: Format,
     listing: Listing,
+    cell: fn(&str) -> String,
     columns: Vec<String>,
     are_columns_given: bool,
     documents: Vec<String>,
@@ -172,7 +177,7 @@ impl Pages {
         }
         let rows = documents
             .iter()
-            .map(|document| columns::row(&columns::fields(document), &self.columns));
+            .map(|document| columns::row(&columns::fields(document), &self.columns, self.cell));
         let mut rows = has_header.then(|| self.columns.clone()).into_iter().chain(rows);
         match self.format {
             Format::Csv => rows.try_for_each(|row| self.listing.add(&columns::csv(&row))),

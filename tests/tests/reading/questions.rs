@@ -83,7 +83,7 @@ async fn a_query_answers_as_the_server_did_then() -> Result<()> {
     .await?;
     assert_eq!(
         csv,
-        "big,to.city,paid\n9223372036854775807,\"Ulm, Donau\",2026-11-22T10:33:11Z\n"
+        "big,to.city,paid\n9223372036854775807,\"Ulm, Donau\",2026-11-22T10:33:11.000Z\n"
     );
     let table = text(headwater, &format!("{query} --projection {{customer:1}}")).await?;
     assert!(

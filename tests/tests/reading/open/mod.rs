@@ -3,6 +3,7 @@
 mod answers;
 mod clients;
 mod continuity;
+mod csv;
 mod expressions;
 mod guards;
 mod specification;
