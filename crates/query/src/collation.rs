@@ -22,7 +22,7 @@ use crate::value;
 const LOCALES: [&str; 13] = [
     "de", "de_AT", "en", "en_US", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu",
 ];
-const CURE: &str = "use the collation {locale: 'simple'}, or restore the collection and query it on a server";
+const CURE: &str = "use the collation {locale: 'simple'}";
 
 /// The rules by which texts are compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! What a query means beyond its own text: its collation, its variables, and its source of random numbers.
+//! What a query means beyond its own text: its collation, its variables, its random numbers, and the version of MongoDB.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::{RawDocument, RawDocumentBuf};
+use headwater_oplog::SourceVersion;
 use headwater_oplog::raw::{self, kind};
 
 use crate::error::{Result, unsupported};
@@ -18,26 +19,42 @@ use crate::{Collation, Filter, value};
 pub struct Context {
     pub(crate) collation: Collation,
     pub(crate) variables: Arc<BTreeMap<Vec<u8>, Value>>,
+    version: Option<SourceVersion>,
     /// The state of the random numbers, if the caller gave a seed.
     random: Option<Arc<AtomicU64>>,
 }
 
 impl Context {
-    /// A context without variables and random numbers.
+    /// A context without variables and random numbers, which answers as MongoDB 6.0 does.
     pub fn new(collation: &Collation) -> Context {
         Context {
             collation: collation.clone(),
             variables: Arc::default(),
+            version: None,
             random: None,
         }
     }
 
-    /// The context of a command: with `$$NOW`, random numbers, and the variables of its `let`.
-    pub fn of_command(collation: &Collation, now_ms: i64, seed: u64, variables: &RawDocument) -> Result<Context> {
+    /// This context with the answers of a version of MongoDB, as in `buildInfo.version`.
+    pub fn with_version(self, version: &str) -> Context {
+        Context {
+            version: version.parse().ok(),
+            ..self
+        }
+    }
+
+    /// Whether it answers as this release or a later one.
+    pub(crate) fn is_since(&self, major: u32, minor: u32) -> bool {
+        self.version
+            .is_some_and(|version| (version.major, version.minor) >= (major, minor))
+    }
+
+    /// This context for a command: with `$$NOW`, random numbers, and the variables of its `let`.
+    pub fn for_command(self, now_ms: i64, seed: u64, variables: &RawDocument) -> Result<Context> {
         let context = Context {
-            collation: collation.clone(),
             variables: Arc::new([(b"NOW".to_vec(), Value::date(now_ms))].into()),
             random: Some(Arc::new(seed.into())),
+            ..self
         };
         context.with_variables(value::checked(variables)?, Value::missing())
     }
@@ -59,6 +76,11 @@ impl Context {
         let selection = Value::document([
             ("filter", document(filter.as_bytes())),
             ("collation", document(collation.as_bytes())),
+            (
+                "version",
+                self.version
+                    .map_or_else(Value::missing, |version| version.to_string().as_str().into()),
+            ),
             ("variables", Value::document((*self.variables).clone()).ok()?),
         ]);
         Some(selection.ok()?.bytes.to_vec()).filter(|selection| Filter::of_selection(selection).is_ok())
@@ -75,6 +97,7 @@ impl Context {
                     .map(|variable| (variable.name.to_vec(), variable.into()))
                     .collect(),
             ),
+            version: raw::find(selection, "version")?.and_then(|version| version.str()?.parse().ok()),
             ..Context::new(&Collation::parse(value::framed(part("collation")?)?)?)
         };
         Ok((context, part("filter")?))

@@ -4,6 +4,9 @@ use headwater_oplog::raw::BsonFault;
 
 pub(crate) type Result<T> = std::result::Result<T, QueryError>;
 
+/// How every rejection of a valid query ends.
+pub const REAL_SERVER: &str = "`headwater open --mongod` starts a real server with the backup";
+
 /// Why a query has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
@@ -19,7 +22,7 @@ pub enum QueryError {
     #[error("{0}")]
     Invalid(String),
     /// The query uses something that this crate does not evaluate.
-    #[error("{what} is not supported: {cure}")]
+    #[error("{what} is not supported: {cure}; {REAL_SERVER}")]
     Unsupported {
         /// The operator or option.
         what: String,
@@ -35,7 +38,7 @@ pub enum QueryError {
 }
 
 /// The cure for what only a server evaluates.
-pub(crate) const ON_A_SERVER: &str = "restore the collection and query it on a server";
+pub(crate) const ON_A_SERVER: &str = "only a server evaluates it";
 
 pub(crate) fn invalid(problem: impl Into<String>) -> QueryError {
     QueryError::Invalid(problem.into())

@@ -32,7 +32,12 @@ pub struct Filter {
 impl Filter {
     /// Parses a filter. The empty document matches everything.
     pub fn parse(filter: &RawDocument, collation: &Collation) -> Result<Filter> {
-        Filter::in_context(value::checked(filter)?, &Context::new(collation))
+        Filter::parse_in(filter, &Context::new(collation))
+    }
+
+    /// Like [`Filter::parse`], with the version and the variables of a context.
+    pub fn parse_in(filter: &RawDocument, context: &Context) -> Result<Filter> {
+        Filter::in_context(value::checked(filter)?, context)
     }
 
     /// Parses what [`Context::selection`] wrote.

@@ -30,7 +30,7 @@ mod value;
 
 pub use collation::Collation;
 pub use context::Context;
-pub use error::QueryError;
+pub use error::{QueryError, REAL_SERVER};
 pub use filter::{Filter, KeyRange};
 pub use interrupt::Interrupt;
 pub use projection::Projection;

@@ -70,10 +70,7 @@ impl Stage {
 
     /// The stage for a filter.
     pub fn matching(filter: &RawDocument, context: &Context) -> Result<Stage> {
-        Ok(Stage::Match(
-            Filter::in_context(value::checked(filter)?, context)?,
-            filter.to_owned(),
-        ))
+        Ok(Stage::Match(Filter::parse_in(filter, context)?, filter.to_owned()))
     }
 
     /// The stage for a sort.

@@ -63,10 +63,11 @@ struct Place {
 impl Projection {
     /// Parses a projection. The empty document keeps all fields.
     pub fn parse(projection: &RawDocument, collation: &Collation) -> Result<Projection> {
-        Projection::in_context(projection, &Context::new(collation))
+        Projection::parse_in(projection, &Context::new(collation))
     }
 
-    pub(crate) fn in_context(projection: &RawDocument, context: &Context) -> Result<Projection> {
+    /// Like [`Projection::parse`], with the version and the variables of a context.
+    pub fn parse_in(projection: &RawDocument, context: &Context) -> Result<Projection> {
         parse::projection(value::checked(projection)?, context).map(Projection)
     }
 

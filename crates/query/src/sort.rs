@@ -92,7 +92,12 @@ impl Sort {
     /// The key of a document. As in MongoDB, a document with two of the fields in different arrays has none.
     pub fn key(&self, document: &[u8]) -> Result<SortKey> {
         let cursors = self.fields.iter().map(|field| Cursor::follow(document, &field.path));
-        self.first_key(&cursors.collect::<Result<Vec<_>>>()?, &mut 0)
+        let cursors = cursors.collect::<Result<Vec<_>>>()?;
+        match &self.fields[..] {
+            // The index on `_id` expects no array, so one that a stage has put there is compared whole.
+            [only] if only.path == ["_id"] => self.encode(&cursors),
+            _ => self.first_key(&cursors, &mut 0),
+        }
     }
 
     fn first_key(&self, cursors: &[Cursor<'_>], steps: &mut usize) -> Result<SortKey> {

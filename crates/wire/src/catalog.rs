@@ -222,6 +222,9 @@ fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocument
         };
         key.insert(path, direction.clone());
     }
-    index.insert("key", key);
-    index.try_into().ok()
+    index.remove("key");
+    // A server lists these two first, also for the automatic index, which its oplog has in another order.
+    let mut listed = bson::doc! { "v": index.get("v")?, "key": key };
+    listed.extend(index);
+    listed.try_into().ok()
 }

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod handshake;
+mod hint;
 mod listings;
 mod reads;
 mod status;

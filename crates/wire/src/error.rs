@@ -3,7 +3,7 @@
 use bson::{RawDocumentBuf, rawdoc};
 use headwater_oplog::raw::BsonFault;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_query::QueryError;
+use headwater_query::{QueryError, REAL_SERVER};
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -47,7 +47,7 @@ impl Code {
 }
 
 pub fn unsupported(what: &str, cure: &str) -> Error {
-    Code::CommandNotSupported.because(format!("{what} is not supported on a backup: {cure}"))
+    Code::CommandNotSupported.because(format!("{what} is not supported on a backup: {cure}; {REAL_SERVER}"))
 }
 
 impl Error {

@@ -72,7 +72,7 @@ pub fn plan(
             Kind::Series(buckets) => {
                 return Err(unsupported(
                     &format!("the time series {collection}"),
-                    &format!("restore it, or read its buckets in {buckets}"),
+                    &format!("read its buckets in {buckets}"),
                 ));
             }
             Kind::View => {

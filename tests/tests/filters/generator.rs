@@ -138,10 +138,14 @@ impl Generator {
         } else {
             "off"
         };
-        doc! {
+        let all = doc! {
             "locale": self.pick(&LOCALES), "strength": strength, "caseLevel": case_level, "caseFirst": case_first,
             "numericOrdering": self.chance(0.3), "normalization": self.chance(0.3), "backwards": false,
-        }
+        };
+        let is_needed = |name: &str| name == "locale" || name == "caseLevel" && case_first != "off";
+        all.into_iter()
+            .filter(|(name, _)| is_needed(name) || self.chance(0.7))
+            .collect()
     }
 
     pub fn text_of(&mut self, alphabet: &[String]) -> String {

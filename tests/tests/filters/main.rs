@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_query::{Collation, Filter, Sort};
 use headwater_tests::TestEnvironment;
+use xtask::mongod::default_release;
 
 use generator::{CLAUSE_OPERATORS, FIELD_OPERATORS, Generator, LOCALES, document};
 use oracle::{Oracle, Outcome, WITH_ICU_57, raw};
@@ -28,9 +29,31 @@ fn generator() -> Result<Generator> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_questions_get_the_answers_of_a_server() -> Result<()> {
+    generated_questions(&default_release()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn questions_get_the_answers_of_6_0() -> Result<()> {
+    generated_questions("6.0").await.and(unusual_questions("6.0").await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn questions_get_the_answers_of_7_0() -> Result<()> {
+    generated_questions("7.0").await.and(unusual_questions("7.0").await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn questions_get_the_answers_of_8_3() -> Result<()> {
+    generated_questions("8.3").await.and(unusual_questions("8.3").await)
+}
+
+async fn generated_questions(release: &str) -> Result<()> {
     let wanted = 5_000 * scale();
     let env = TestEnvironment::new().await?;
-    let (mut oracle, mut generator) = (Oracle::start(&env).await?, generator()?);
+    let (mut oracle, mut generator) = (Oracle::of(&env, release).await?, generator()?);
     let (mut asked, mut answered) = (0, 0);
     let mut selective = BTreeMap::<String, usize>::new();
     while answered < wanted && asked < 2 * wanted {
@@ -183,8 +206,12 @@ async fn answers_about_other_characters_are_those_of_a_server() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unusual_questions_are_answered_or_refused_as_by_a_server() -> Result<()> {
+    unusual_questions(&default_release()).await
+}
+
+async fn unusual_questions(release: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut oracle = Oracle::start(&env).await?;
+    let mut oracle = Oracle::of(&env, release).await?;
     let mut documents = generator()?.collection(DOCUMENTS);
     for text in [
         "{_id: 101, a: DBRef('c', 1)}",
@@ -193,16 +220,12 @@ async fn unusual_questions_are_answered_or_refused_as_by_a_server() -> Result<()
     ] {
         documents.push(document(text));
     }
-    let mut of_icu = Oracle::of(&env, WITH_ICU_57).await?;
-    of_icu.load(documents.clone()).await?;
     oracle.load(documents).await?;
     for question in include_str!("unusual.txt").lines() {
-        let oracle = if question.contains("57.1") {
-            &mut of_icu
-        } else {
-            &mut oracle
-        };
-        oracle.compare(&document(&format!("{{{question}}}"))).await?;
+        // conda-forge links earlier releases to another version of ICU.
+        if release >= WITH_ICU_57 || !question.contains("57.1") {
+            oracle.compare(&document(&format!("{{{question}}}"))).await?;
+        }
     }
-    oracle.finish().and(of_icu.finish())
+    oracle.finish()
 }

@@ -7,8 +7,6 @@ use headwater_query::{Collation, Filter, Projection, Sort, Sorted};
 use headwater_tests::wire::Wire;
 use headwater_tests::{Mongod, MongodSpec, TestEnvironment};
 
-/// Versions disagree with each other in a few cases (`docs/FILTERS.md`), so the crate follows one of them.
-const VERSION: &str = "6.0";
 /// The server for collations. It has ICU 57.1 like all of MongoDB's own builds; conda-forge links 6.0 and 7.0 to a newer one.
 pub const WITH_ICU_57: &str = "8.0";
 const DB: &str = "filters";
@@ -37,11 +35,6 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    pub async fn start(env: &TestEnvironment) -> Result<Oracle> {
-        let version = std::env::var("HEADWATER_FILTERS_VERSION").unwrap_or(VERSION.to_owned());
-        Oracle::of(env, &version).await
-    }
-
     pub async fn of(env: &TestEnvironment, release: &str) -> Result<Oracle> {
         let mongod = env.mongod(MongodSpec::default().release(release)).await?;
         let wire = Wire::connect(&mongod.address()).await?;
@@ -140,8 +133,10 @@ impl Oracle {
     fn ask_crate(&self, question: &Document, skips_keys: &mut bool) -> Result<Vec<Vec<u8>>> {
         let part = |name| raw(question.get_document(name).unwrap_or(&Document::new()));
         let collation = Collation::parse(&part("collation")?)?;
-        let filter = Filter::parse(&part("filter")?, &collation)?;
-        let projection = Projection::parse(&part("projection")?, &collation)?;
+        let version = xtask::mongod::version(&self.mongod.spec().release)?;
+        let context = headwater_query::Context::new(&collation).with_version(version);
+        let filter = Filter::parse_in(&part("filter")?, &context)?;
+        let projection = Projection::parse_in(&part("projection")?, &context)?;
         let sort = Sort::parse(&part("sort")?, &collation)?;
         let ranges = filter.id_ranges();
         assert!(

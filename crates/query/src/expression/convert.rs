@@ -2,26 +2,50 @@
 
 use bson::Decimal128;
 use bson::oid::ObjectId;
-use headwater_oplog::raw::kind::{BOOL, DATE, DECIMAL128, DOUBLE, INT32, INT64, OBJECT_ID, STRING, TIMESTAMP};
+use headwater_oplog::raw::kind::{
+    ARRAY, BINARY, BOOL, DATE, DECIMAL128, DOCUMENT, DOUBLE, INT32, INT64, OBJECT_ID, STRING, TIMESTAMP,
+};
 use jiff::Timestamp;
 
 use super::{dates, numbers};
-use crate::error::{Result, invalid, quoted, unsupported};
+use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
 use crate::owned::Value;
 use crate::value::TYPES;
-use crate::{QueryError, value};
+use crate::{Context, QueryError, value};
 
 /// `$convert`.
-pub fn with_options(arguments: &[Value]) -> Result<Value> {
+pub fn with_options(arguments: &[Value], context: &Context) -> Result<Value> {
     let (input, target, on_error, on_null) = (&arguments[0], &arguments[1], &arguments[2], &arguments[3]);
     let is_target =
         |(name, kind): &&(&str, u8)| target.text() == Ok(name) || target.small_integer() == Ok(i64::from(*kind));
-    match TYPES.iter().find(is_target).map(|(_, kind)| to(*kind, input)) {
+    match TYPES
+        .iter()
+        .find(is_target)
+        .map(|(_, kind)| checked(*kind, input, context))
+    {
+        None if target.kind == DOCUMENT => Err(unsupported("a document in \"to\" of $convert", "name the type")),
+        None if target.text() == Ok("missing") => Err(unsupported("a conversion to \"missing\"", "use $$REMOVE")),
         None if !target.is_nullish() => Err(invalid("\"to\" names no type")),
         _ if input.is_nullish() && !on_null.is_missing() => on_null.field("value"),
         None => Ok(Value::null()),
         Some(Err(QueryError::Invalid(_))) if !on_error.is_missing() => on_error.field("value"),
         Some(converted) => converted,
+    }
+}
+
+/// Like [`to`], but it rejects the conversions that later servers have added, so that `onError` does not hide them.
+pub fn checked(target: u8, input: &Value, context: &Context) -> Result<Value> {
+    let is_added = match (input.kind, target) {
+        (BINARY, _) | (_, BINARY) => context.is_since(8, 0),
+        (_, STRING | ARRAY | DOCUMENT) => context.is_since(8, 1),
+        _ => false,
+    };
+    match to(target, input) {
+        Err(QueryError::Invalid(_)) if is_added => Err(unsupported(
+            format!("this conversion of the type {}", input.type_name()),
+            ON_A_SERVER,
+        )),
+        converted => converted,
     }
 }
 
@@ -35,7 +59,9 @@ pub fn to(target: u8, input: &Value) -> Result<Value> {
     let converted = match (input.kind, target) {
         _ if input.is_nullish() => Some(Value::null()),
         (_, BOOL) => Some(input.is_truthy().into()),
-        (kind, _) if kind == target => Some(input.clone()),
+        (DATE | DECIMAL128 | DOUBLE | INT32 | INT64 | OBJECT_ID | STRING, _) if input.kind == target => {
+            Some(input.clone())
+        }
         (BOOL, INT32 | INT64 | DOUBLE | DECIMAL128) => Some(to(target, &i32::from(input.is_truthy()).into())?),
         (DATE, INT64 | DOUBLE | DECIMAL128) | (OBJECT_ID | TIMESTAMP, DATE) => {
             Some(to(target, &dates::milliseconds(input)?.into())?)

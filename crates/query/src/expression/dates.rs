@@ -4,9 +4,9 @@ use headwater_oplog::raw::kind;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ToSpan, Zoned};
 
-use crate::QueryError;
 use crate::error::{ON_A_SERVER, Result, invalid, quoted, unsupported};
 use crate::owned::Value;
+use crate::{Context, QueryError};
 
 pub const ISO_FORMAT: &str = "%Y-%m-%dT%H:%M:%S.%LZ";
 
@@ -51,7 +51,9 @@ fn time_zone(name: &str) -> Result<TimeZone> {
         };
         Offset::from_seconds(minutes * if name.starts_with('-') { -60 } else { 60 }).ok()
     };
-    let zone = fixed().map(TimeZone::fixed).or_else(|| TimeZone::get(name).ok());
+    // The library ignores the case of a name, and the server does not.
+    let named = || TimeZone::get(name).ok().filter(|zone| zone.iana_name() == Some(name));
+    let zone = fixed().map(TimeZone::fixed).or_else(named);
     zone.ok_or_else(|| {
         invalid(format!(
             "{} is no time zone such as \"Europe/Berlin\" or \"+01:00\"",
@@ -75,19 +77,34 @@ pub fn part(arguments: &[Value], part: fn(&Zoned) -> i16) -> Result<Value> {
     .into())
 }
 
-pub fn to_string(arguments: &[Value]) -> Result<Value> {
+pub fn to_string(arguments: &[Value], context: &Context) -> Result<Value> {
     match arguments {
-        [date, _, _, on_null] if date.is_nullish() && !on_null.is_missing() => on_null.field("value"),
+        [date, zone, _, on_null] if date.is_nullish() && !on_null.is_missing() => {
+            if !zone.is_nullish() {
+                time_zone(zone.text()?)?;
+            }
+            on_null.field("value")
+        }
         [date, zone, format, _] if !has_null(arguments) => formatted(
             &zoned(date, zone)?,
             if format.is_missing() {
-                ISO_FORMAT
+                default_format(zone, context)?
             } else {
                 format.text()?
             },
         ),
         _ => Ok(Value::null()),
     }
+}
+
+/// From 8.0 on, only a time in UTC ends in Z. Other names of that zone, such as GMT, do not count.
+fn default_format(zone: &Value, context: &Context) -> Result<&'static str> {
+    let is_utc = zone.is_missing() || zone.text()? == "UTC" || zone.text()?.chars().all(|each| "+-0:".contains(each));
+    Ok(if is_utc || !context.is_since(8, 0) {
+        ISO_FORMAT
+    } else {
+        ISO_FORMAT.trim_end_matches('Z')
+    })
 }
 
 pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
@@ -99,6 +116,7 @@ pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
         }
         text += &match characters.next() {
             Some('Y' | 'G') if time.year() < 0 => return Err(invalid("the year is negative")),
+            Some('b' | 'B') => return Err(unsupported("the name of a month in a format", "use %m")),
             Some('L') => format!("{:03}", time.millisecond()),
             Some('w') => time.weekday().to_sunday_one_offset().to_string(),
             Some('Z') => (time.offset().seconds() / 60).to_string(),
@@ -115,7 +133,13 @@ pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
 }
 
 pub fn truncate(arguments: &[Value]) -> Result<Value> {
-    let ([date, unit, zone, size, first_day], false) = (arguments, has_null(arguments)) else {
+    // Only a week has a first day.
+    let used = if arguments[1].text() == Ok("week") {
+        arguments
+    } else {
+        &arguments[..4]
+    };
+    let ([date, unit, zone, size, first_day], false) = (arguments, has_null(used)) else {
         return Ok(Value::null());
     };
     let (time, unit) = (zoned(date, zone)?, unit.text()?);

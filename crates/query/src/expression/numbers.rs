@@ -5,7 +5,7 @@ use headwater_oplog::raw::kind;
 use super::decimal::{self, Decimal};
 use crate::error::{Result, invalid, unsupported};
 use crate::owned::Value;
-use crate::value;
+use crate::{Context, value};
 
 /// The digits of a double that the server keeps when it makes a decimal of it.
 const DOUBLE_DIGITS: u32 = 15;
@@ -202,12 +202,12 @@ pub fn divide(pair: &[Value]) -> Result<Value> {
     }
 }
 
-pub fn remainder(pair: &[Value]) -> Result<Value> {
+pub fn remainder(pair: &[Value], context: &Context) -> Result<Value> {
     match division(pair)? {
         Width::Decimal => Err(unsupported("$mod of a decimal", "use $toLong or $toDouble")),
-        // The server takes a whole divisor for an integer.
-        Width::Double if pair[0].kind != kind::DOUBLE && pair[1].small_integer().is_ok() => {
-            remainder(&[pair[0].clone(), Value::narrowest(pair[1].small_integer()?)])
+        // Before 8.0, the server takes a whole divisor for an integer.
+        Width::Double if !context.is_since(8, 0) && pair[0].kind != kind::DOUBLE && pair[1].small_integer().is_ok() => {
+            remainder(&[pair[0].clone(), Value::narrowest(pair[1].small_integer()?)], context)
         }
         Width::Double => Ok((double(&pair[0]) % double(&pair[1])).into()),
         width => Ok(of_integer(integer(&pair[0]) % integer(&pair[1]), width)),

@@ -67,6 +67,7 @@ impl<'a> Parser<'a> {
             (.., "CURRENT") => Ok(Expression::Variable(0)),
             (.., "REMOVE") => Ok(Expression::Constant(Value::missing())),
             (.., "NOW" | "CLUSTER_TIME" | "USER_ROLES") => Err(unsupported(format!("$${name}"), "write its value")),
+            (.., "IDX") => Err(unsupported("$$IDX", "map over a $range")),
             _ => Err(invalid(format!("the variable {} is not defined", quoted(name)))),
         }
     }
@@ -250,10 +251,13 @@ pub fn named<'a, const N: usize>(
 fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&str], required: usize) -> Result<()> {
     for argument in members(document_of(operator)?)? {
         let Some(place) = names.iter().position(|name| name.as_bytes() == argument.name) else {
-            return Err(needs(
-                operator,
-                &format!("fields out of {names:?}, not {}", quoted(argument.name)),
-            ));
+            // Later servers have more options, so an unknown one need not be a mistake.
+            let what = format!(
+                "beside {names:?}, the field {} of {}",
+                quoted(argument.name),
+                quoted(operator.name)
+            );
+            return Err(unsupported(what, "leave it out"));
         };
         found[place] = Some(argument);
     }

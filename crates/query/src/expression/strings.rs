@@ -6,7 +6,7 @@ use headwater_model::limits;
 use headwater_oplog::raw::kind;
 
 use super::convert;
-use crate::error::{Result, at_most, invalid, unsupported};
+use crate::error::{ON_A_SERVER, Result, at_most, invalid, unsupported};
 use crate::owned::Value;
 use crate::value;
 
@@ -66,8 +66,19 @@ fn natural(number: i64) -> Result<usize> {
     usize::try_from(number).map_err(|_| invalid(format!("{number} is negative")))
 }
 
+/// The text to search for. MongoDB 8.3 also takes a pattern.
+fn searched(value: &Value) -> Result<&str> {
+    match value.kind {
+        kind::REGEX => Err(unsupported(
+            "a regular expression in $split, $replaceOne or $replaceAll",
+            ON_A_SERVER,
+        )),
+        _ => value.text(),
+    }
+}
+
 pub fn split(pair: &[Value]) -> Result<Value> {
-    match pair[1].text()? {
+    match searched(&pair[1])? {
         "" => Err(invalid("the separator is empty")),
         separator => Value::array(pair[0].text()?.split(separator).map(Value::from)),
     }
@@ -85,7 +96,7 @@ pub fn trim(pair: &[Value], at_start: bool, at_end: bool) -> Result<Value> {
 }
 
 pub fn replace(arguments: &[Value], most: usize) -> Result<Value> {
-    let (text, old, new) = (arguments[0].text()?, arguments[1].text()?, arguments[2].text()?);
+    let (text, old, new) = (arguments[0].text()?, searched(&arguments[1])?, arguments[2].text()?);
     let added = text.matches(old).take(most).count().saturating_mul(new.len());
     at_most(added, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
     Ok(text.replacen(old, new, most).as_str().into())

@@ -171,7 +171,7 @@ impl<'a> Parser<'a> {
     }
 
     fn one_of(&mut self, values: &[Element<'_>]) -> Result<Condition> {
-        let mut set = Set::default();
+        let mut set = Set::new(self.null_matches_undefined());
         for &value in values {
             match value::regex(value) {
                 Some((source, flags)) => set.patterns.push(self.pattern(source, flags)?),
@@ -183,7 +183,7 @@ impl<'a> Parser<'a> {
 
     /// Unlike everywhere else, a regular expression is a plain value here.
     fn equal(&mut self, value: Element<'_>) -> Result<Condition> {
-        let mut set = Set::default();
+        let mut set = Set::new(self.null_matches_undefined());
         set.insert(value.kind, self.operand(value)?);
         self.condition(Predicate::In(set))
     }
@@ -195,7 +195,12 @@ impl<'a> Parser<'a> {
             kind: operator.kind,
             key: self.operand(operator)?,
             is_nan: value::is_nan(operator),
+            null_matches_undefined: self.null_matches_undefined(),
         }))
+    }
+
+    fn null_matches_undefined(&self) -> bool {
+        !self.context.is_since(8, 0)
     }
 
     fn operand(&self, value: Element<'_>) -> Result<Bounds> {

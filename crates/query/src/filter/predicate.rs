@@ -69,11 +69,19 @@ pub struct Set {
     /// The values whose keys are not known.
     pub inexact: Vec<Bounds>,
     pub patterns: Vec<Pattern>,
+    null_matches_undefined: bool,
     /// The classes of the values. A value of another class needs no key.
     classes: BTreeSet<u8>,
 }
 
 impl Set {
+    pub fn new(null_matches_undefined: bool) -> Set {
+        Set {
+            null_matches_undefined,
+            ..Set::default()
+        }
+    }
+
     pub fn insert(&mut self, kind: u8, key: Bounds) {
         self.classes.insert(class(kind));
         if key.doubt.is_some() {
@@ -100,7 +108,7 @@ impl Set {
 
     fn contains(&self, value: Element<'_>, collation: &Collation) -> Result<bool> {
         if value.kind == kind::UNDEFINED {
-            return Ok(self.has_class_of(kind::NULL));
+            return Ok(self.null_matches_undefined && self.has_class_of(kind::NULL));
         }
         let is_member = self.has_class_of(value.kind) && self.has_key(&collation.bounds(value)?)?;
         Ok(is_member || any(&self.patterns, |pattern| pattern.matches(value))?)
@@ -119,12 +127,15 @@ pub struct Comparison {
     pub key: Bounds,
     /// NaN sorts before all numbers, but in a filter it is neither less nor greater than any.
     pub is_nan: bool,
+    pub null_matches_undefined: bool,
 }
 
 impl Comparison {
     fn holds(&self, value: Element<'_>, collation: &Collation) -> Result<bool> {
         if class(value.kind) != class(self.kind) {
-            return Ok(self.holds_for_other_class(value.kind));
+            return Ok(
+                (self.kind != kind::NULL || self.null_matches_undefined) && self.holds_for_other_class(value.kind)
+            );
         }
         Ok(match collation.bounds(value)?.compare(&self.key)? {
             Ordering::Equal => self.inclusive,

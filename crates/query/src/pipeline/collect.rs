@@ -71,6 +71,7 @@ impl Collector {
 
     pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Collector> {
         let state = match stage.name {
+            b"$count" if stage.str() == Some("_id") => return Err(needs(stage, "a name other than _id")),
             b"$count" => return Collector::counting(text(Some(stage))?, context),
             b"$sample" => State::Sort(
                 None,
@@ -135,6 +136,13 @@ impl Collector {
                 Ok(Value::document([("values", Value::array(values.into_values())?)])?.bytes)
             })),
         }
+    }
+
+    /// Whether its results depend on the order of its input.
+    pub fn shows_order(&self) -> bool {
+        let is_ordered =
+            |field: &(_, _, _)| matches!(field.1, Method::First | Method::Last | Method::Push | Method::Merge);
+        matches!(&self.state, State::Group(groups) if groups.fields.iter().any(is_ordered))
     }
 
     /// The result for `count` documents, one or more, if it depends on nothing but their number.

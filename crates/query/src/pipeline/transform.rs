@@ -24,7 +24,7 @@ enum Change {
 impl Transform {
     /// The projection of a `find`.
     pub fn projecting(projection: &RawDocument, context: &Context) -> Result<Transform> {
-        Ok(Transform(Change::Project(Projection::in_context(projection, context)?)))
+        Ok(Transform(Change::Project(Projection::parse_in(projection, context)?)))
     }
 
     pub(super) fn parse(stage: Element<'_>, context: &Context) -> Result<Transform> {

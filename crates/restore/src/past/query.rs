@@ -8,7 +8,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{PastLine, QueryRequest};
-use headwater_query::{Collation, Filter, Projection, QueryError, Sort, Sorted, parse_document};
+use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};
 
 use super::dataset::{Dataset, Place};
 use super::{Lines, Resumable, check_memory, json, named_keys, namespace};
@@ -55,8 +55,10 @@ impl Query {
         Ok(query)
     }
 
-    /// `default` is the collation of the collection.
-    fn compile(&self, default: Option<&[u8]>) -> Result<Compiled, Refusal> {
+    /// `dataset` gives the default collation and the version of MongoDB.
+    fn compile(&self, dataset: Option<&Dataset>) -> Result<Compiled, Refusal> {
+        let collection = dataset.and_then(|dataset| dataset.definition(&self.namespace));
+        let default = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
         let request = &self.request;
         let collation = match (&request.collation, default) {
             (Some(text), _) => parsed("collation", text, |spec| Collation::parse(spec))?,
@@ -70,12 +72,14 @@ impl Query {
             }
             (None, None) => Collation::simple(),
         };
+        let member = dataset.and_then(|dataset| dataset.members.first());
+        let context = Context::new(&collation).with_version(member.map_or("", |member| member.source_version()));
         let filter = request.filter.as_deref().unwrap_or("{}");
-        let projection = |text| parsed("projection", text, |spec| Projection::parse(spec, &collation));
+        let projection = |text| parsed("projection", text, |spec| Projection::parse_in(spec, &context));
         let sort = |text| parsed("sort", text, |spec| Sort::parse(spec, &collation));
         let sort = request.sort.as_deref().map(sort).transpose()?;
         Ok(Compiled {
-            filter: parsed("filter", filter, |spec| Filter::parse(spec, &collation))?,
+            filter: parsed("filter", filter, |spec| Filter::parse_in(spec, &context))?,
             projection: request.projection.as_deref().map(projection).transpose()?,
             sort: sort.filter(|sort| !sort.is_by_id() && !request.count),
         })
@@ -93,21 +97,18 @@ impl Resumable for Query {
     }
 
     fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
-        let collection = dataset.and_then(|dataset| dataset.definition(&self.namespace));
-        let collation = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
-        named_keys(&self.compile(collation).ok()?.filter)
+        named_keys(&self.compile(dataset).ok()?.filter)
     }
 
     /// Sends the documents, and then their number.
     async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
         let options = dataset.require(&self.namespace).await?.options();
-        let option = |name| raw::find(options, name).map_err(Refusal::internal);
         let Compiled {
             filter,
             projection,
             sort,
-        } = self.compile(option("collation")?.and_then(|spec| spec.document()))?;
-        if option("timeseries")?.is_some() && self.place.is_none() {
+        } = self.compile(Some(dataset))?;
+        if raw::find(options, "timeseries").map_err(Refusal::internal)?.is_some() && self.place.is_none() {
             out.remark("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;
         }

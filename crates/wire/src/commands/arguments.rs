@@ -113,7 +113,9 @@ impl<'a> Command<'a> {
     pub fn run(&self, collation: RawDocumentBuf) -> Result<Run> {
         let remote = self.server.remote.clone();
         let (now, seed) = (remote.host.clock.now_ms(), remote.host.entropy.number());
-        let context = Context::of_command(&Collation::parse(&collation)?, now, seed, self.document("let")?)?;
+        let context = Context::new(&Collation::parse(&collation)?)
+            .with_version(&remote.catalog.version)
+            .for_command(now, seed, self.document("let")?)?;
         Ok(Run {
             remote,
             database: self.database.to_owned(),

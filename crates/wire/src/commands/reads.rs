@@ -7,7 +7,7 @@ use headwater_query::Context;
 use headwater_query::pipeline::{Collector, Stage, Transform};
 use tokio::time::Instant;
 
-use super::{Command, read_only};
+use super::{Command, hint, read_only};
 use crate::catalog::narrowest;
 use crate::cursors::check_size;
 use crate::error::{Result, unsupported};
@@ -15,7 +15,15 @@ use crate::plan::{Plan, Source};
 use crate::run::Run;
 
 /// The options that need an index or a live collection.
-const REFUSED_OPTIONS: [&str; 5] = ["min", "max", "returnKey", "showRecordId", "tailable"];
+const REFUSED_OPTIONS: [&str; 7] = [
+    "min",
+    "max",
+    "returnKey",
+    "showRecordId",
+    "tailable",
+    "$_resumeAfter",
+    "$_startAt",
+];
 
 /// `find` and `aggregate`.
 pub async fn documents(command: &Command<'_>) -> Result<RawDocumentBuf> {
@@ -102,7 +110,11 @@ fn planned(command: &Command<'_>) -> Result<(Run, Plan)> {
         (given, _) => given.to_owned(),
     })?;
     let stages = stages(command, &run.context)?;
-    run.plan(&name?.coll, stages).map(|plan| (run, plan))
+    let (name, shows_order) = (name?, command.name != "count" && hint::shows_order(&stages));
+    let plan = run.plan(&name.coll, stages)?;
+    // The stages of a view come before those of the command.
+    hint::check(command, &plan.collection, shows_order || plan.collection != name)?;
+    Ok((run, plan))
 }
 
 fn check_options(command: &Command<'_>) -> Result<()> {

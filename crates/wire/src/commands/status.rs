@@ -2,6 +2,7 @@
 
 use bson::{DateTime, RawArrayBuf, RawDocumentBuf, rawdoc};
 use headwater_model::limits;
+use headwater_query::REAL_SERVER;
 use serde_json::json;
 
 use super::Command;
@@ -65,7 +66,7 @@ pub fn answer(command: &Command<'_>) -> Result<RawDocumentBuf> {
         "replSetGetStatus" | "replSetGetConfig" => {
             return Err(Code::NoReplicationEnabled.because("not running with --replSet"));
         }
-        name => return Err(Code::CommandNotFound.because(format!("no such command: '{name}'"))),
+        name => return Err(Code::CommandNotFound.because(format!("no such command: '{name}'; {REAL_SERVER}"))),
     })
 }
 

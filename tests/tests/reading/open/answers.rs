@@ -31,32 +31,40 @@ async fn result(wire: &mut Wire, command: &Document) -> Result<Document> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_get_the_answers_of_the_source_byte_for_byte_or_are_refused_by_name() -> Result<()> {
-    answers_equal(ORACLE, |question| !needs_8_0(question)).await
+    answers_equal(&default_release()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_on_a_collection_with_a_collation_get_the_answers_of_the_source() -> Result<()> {
-    answers_equal("8.0", |question| needs_8_0(question)).await
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn commands_get_the_answers_of_6_0() -> Result<()> {
+    answers_equal("6.0").await
 }
 
-/// `names` has a collation. 8.0 has ICU 57.1 like all of MongoDB's own builds; conda-forge links 6.0 to a newer one.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn commands_get_the_answers_of_7_0() -> Result<()> {
+    answers_equal("7.0").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn commands_get_the_answers_of_8_3() -> Result<()> {
+    answers_equal("8.3").await
+}
+
+/// `names` has a collation. 8.0 has ICU 57.1 like all of MongoDB's own builds; conda-forge links earlier ones to a newer one.
 fn needs_8_0(question: &str) -> bool {
     question.contains("names") || question == "dbHash: 1"
 }
 
-async fn answers_equal(release: &str, is_asked: fn(&String) -> bool) -> Result<()> {
+async fn answers_equal(release: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (source, headwater) = backed_up_on(&env, release).await?;
     let mut server = Wire::connect(&source.member(0).address()).await?;
-    if release == ORACLE {
-        // The other engine gives the matches of a `$lookup` in an order that differs from run to run.
-        server
-            .command(
-                "admin",
-                &doc! { "setParameter": 1, "internalQueryForceClassicEngine": true },
-            )
-            .await?;
-    }
+    // The slot-based engine gives the matches of a `$lookup` in an order that differs from run to run.
+    let classic_lookup = doc! { "setParameter": 1, "internalQuerySlotBasedExecutionDisableLookupPushdown": true };
+    server.command("admin", &classic_lookup).await?;
+    let is_asked = |question: &String| release >= "8.0" || !needs_8_0(question);
     for line in lines("data.txt")? {
         server.command("shop", &written(&line)?).await?;
     }
@@ -87,11 +95,9 @@ async fn answers_equal(release: &str, is_asked: fn(&String) -> bool) -> Result<(
         ("find: 'names', filter: {a: 'z'}", false),
         ("find: 'names', sort: {a: 1}", false),
     ] {
-        assert_eq!(
-            is_done(&wire.ask("swedish", &written(line)?).await?),
-            is_answered,
-            "{line}"
-        );
+        if is_done(&wire.ask("swedish", &written(line)?).await?) != is_answered {
+            wrong.push(format!("{line} under a Swedish collation"));
+        }
     }
     for line in lines("refusals.txt")? {
         let parts: Vec<_> = line.split(" | ").collect();

@@ -17,7 +17,7 @@ const VALUES: &str = r#"-0.0, 1e5, 1e6, 1e21, 1e-4, 1e-5, 5e-324, Infinity, -Inf
 #[tokio::test(flavor = "multi_thread")]
 async fn csv_equals_that_of_mongoexport_for_every_type() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let (source, headwater) = backed_up_on(&env, &xtask::mongod::default_release()).await?;
+    let (source, headwater) = backed_up_on(&env, &default_release()).await?;
     let mut values = written(&format!("all: [{VALUES}, {}]", lines("values.txt")?.join(",")))?
         .get_array("all")?
         .clone();

@@ -32,9 +32,15 @@ fn shown(result: &RawDocumentBuf) -> String {
 }
 
 /// The pairs for which the answers differ, and the number of compared answers.
-async fn differences(server: &mut Wire, expression: &str, pairs: &[Document]) -> Result<(Vec<String>, usize)> {
+async fn differences(
+    server: &mut Wire,
+    version: &str,
+    expression: &str,
+    pairs: &[Document],
+) -> Result<(Vec<String>, usize)> {
     let projection = written(&format!("v: {expression}"))?;
-    let parsed = Projection::parse(&RawDocumentBuf::try_from(&projection)?, &Collation::simple())?;
+    let context = headwater_query::Context::new(&Collation::simple()).with_version(version);
+    let parsed = Projection::parse_in(&RawDocumentBuf::try_from(&projection)?, &context)?;
     let (mut answers, mut singly) = (BTreeMap::new(), Vec::new());
     for (id, pair) in (0..)
         .zip(pairs)
@@ -53,8 +59,9 @@ async fn differences(server: &mut Wire, expression: &str, pairs: &[Document]) ->
             .map(|(id, answer)| (id, Some(answer))),
     );
     ensure!(!answers.is_empty(), "{expression} has no answer");
-    // An error costs a command, so the short run takes a sample.
-    let mut singly: Vec<_> = singly.into_iter().step_by(if is_long() { 1 } else { 23 }).collect();
+    // An error costs a command, so the short run takes a sample of the pairs.
+    let is_complete = is_long() || !expression.contains("$b'");
+    let mut singly: Vec<_> = singly.into_iter().step_by(if is_complete { 1 } else { 23 }).collect();
     let (count, ids) = (answers.len() + singly.len(), Vec::from_iter(answers.keys().copied()));
     let mut together = projected(server, &projection, &ids)
         .await?
@@ -78,8 +85,31 @@ async fn differences(server: &mut Wire, expression: &str, pairs: &[Document]) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expressions_have_the_values_and_errors_of_a_server() -> Result<()> {
+    expressions_equal(&default_release()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn expressions_are_those_of_6_0() -> Result<()> {
+    expressions_equal("6.0").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn expressions_are_those_of_7_0() -> Result<()> {
+    expressions_equal("7.0").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
+async fn expressions_are_those_of_8_3() -> Result<()> {
+    expressions_equal("8.3").await
+}
+
+async fn expressions_equal(release: &str) -> Result<()> {
+    let version = xtask::mongod::version(release)?;
     let env = TestEnvironment::new().await?;
-    let mongod = env.mongod(MongodSpec::default().release(ORACLE)).await?;
+    let mongod = env.mongod(MongodSpec::default().release(release)).await?;
     let values = written(&format!("all: [{}]", lines("values.txt")?.join(",")))?;
     let values: Vec<_> = values.get_array("all")?.iter().map(Some).chain([None]).collect();
     let mut pairs = Vec::new();
@@ -101,7 +131,7 @@ async fn expressions_have_the_values_and_errors_of_a_server() -> Result<()> {
         let (operators, arguments) = line.split_once(": ").context("no arguments")?;
         for operator in operators.split(' ') {
             let expression = format!("{{{operator}: {arguments}}}");
-            let (wrong, count) = differences(&mut server, &expression, &pairs).await?;
+            let (wrong, count) = differences(&mut server, version, &expression, &pairs).await?;
             compared += count;
             report.extend(
                 wrong

@@ -13,17 +13,18 @@ use std::path::Path;
 use headwater_query::parse_document;
 use headwater_tests::opened::Opened;
 use headwater_tests::wire::{Wire, is_done};
+use xtask::mongod::default_release;
 
 use super::*;
 
-/// The server whose answers Headwater gives.
+/// The source of the tests that name no release.
 const ORACLE: &str = "6.0";
 
 fn is_long() -> bool {
     std::env::var_os("HEADWATER_LONG").is_some()
 }
 
-/// The lines of a file in this folder, without comments.
+/// The lines of a file in this folder, without comments, each in all its [`variants`].
 fn lines(file: &str) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(
         Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -33,8 +34,21 @@ fn lines(file: &str) -> Result<Vec<String>> {
     Ok(text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        .map(str::to_owned)
+        .flat_map(variants)
         .collect())
+}
+
+/// A line with and without each part in angle brackets.
+fn variants(line: &str) -> Vec<String> {
+    let parts = line
+        .split_once('<')
+        .and_then(|(before, rest)| Some((before, rest.split_once('>')?)));
+    let Some((before, (optional, after))) = parts else {
+        return vec![line.to_owned()];
+    };
+    ["", optional]
+        .map(|part| variants(&format!("{before}{part}{after}")))
+        .concat()
 }
 
 /// A document from its fields in the syntax of mongosh.
@@ -87,6 +101,10 @@ async fn drained(wire: &mut Wire, mut reply: Document) -> Result<Vec<Bson>> {
 
 async fn fails(wire: &mut Wire, command: &str, code: i32, reason: &str) -> Result<()> {
     let reply = wire.ask("shop", &written(command)?).await?;
+    let names_a_server = reply
+        .get_str("errmsg")
+        .is_ok_and(|message| message.contains("headwater open --mongod"));
+    ensure!(names_a_server || ![59, 115].contains(&code), "{command}: {reply}");
     ensure!(
         reply.get_i32("code").ok() == Some(code) && reply.get_str("errmsg")?.contains(reason),
         "{command}: {reply}"
