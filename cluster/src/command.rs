@@ -29,8 +29,12 @@ use crate::records::timetable::ReferenceTime;
 /// Submitting a command twice is harmless or refused. Commands that only the owner of a replica set may submit carry
 /// the epoch of its assignment, and commands about one incarnation name it; both are refused once they are out of date.
 ///
+/// In every command, `name` is the deployment and `set` the replica set; `epoch` and `incarnation` are the sender's unless
+/// the field says otherwise.
+///
 /// Stored and sent by name; [`crate::codec`] says how a command may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields that most commands share are explained once, above")]
 pub enum Command {
     /// Protects a deployment.
     AddDeployment {
@@ -47,26 +51,22 @@ pub enum Command {
     },
     /// Removes a deployment with its replica sets and snapshots; its running restores fail.
     RemoveDeployment {
-        /// The deployment.
         name: DeploymentName,
     },
     /// Starts or stops the backup of a deployment.
     SetDeploymentActive {
-        /// The deployment.
         name: DeploymentName,
         /// Whether agents stream it.
         active: bool,
     },
     /// Sets how often snapshots are taken.
     SetSnapshotInterval {
-        /// The deployment.
         name: DeploymentName,
         /// Seconds, at least 1.
         seconds: u64,
     },
     /// Adds a replica set and assigns it, or updates the version of a known one. Answers [`Response::Assigned`].
     RegisterReplicaSet {
-        /// The replica set.
         set: ReplicaSetId,
         /// The owner, if the replica set is new.
         node: NodeId,
@@ -75,7 +75,6 @@ pub enum Command {
     },
     /// Assigns a replica set to a node at a new epoch, which fences the former owner. Answers [`Response::Assigned`].
     Assign {
-        /// The replica set.
         set: ReplicaSetId,
         /// The new owner; the present one only gets a new epoch.
         node: NodeId,
@@ -84,38 +83,29 @@ pub enum Command {
     },
     /// Begins a new incarnation with a new initial sync. Answers [`Response::Assigned`].
     StartIncarnation {
-        /// The replica set.
         set: ReplicaSetId,
         /// The incarnation that is to end.
         expected: Incarnation,
     },
     /// Sets the phase of a backup, if [`crate::apply::phases::is_legal`] allows the step.
     SetPhase {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The new phase.
         phase: Phase,
     },
     /// Records the majority-committed position at the end of the scan.
     SetSyncStop {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
         /// The position.
         stop: Optime,
     },
     /// Records the position from which images are consistent.
     SetConsistentFrom {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The position; never goes back.
         from: Optime,
@@ -123,18 +113,14 @@ pub enum Command {
     /// Publishes a recovery image, from which another daemon can open the head.
     #[serde(rename = "PublishWaypoint")]
     PublishRecoveryImage {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The image; never older than the one before.
         image: ImageRef,
     },
     /// Reports why a backup cannot go on, or that it can again.
     SetProblem {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
         /// For users, with the cure; truncated to [`headwater_model::limits::PROBLEM_MAX_BYTES`]. `None`: the backup
         /// goes on.
@@ -142,11 +128,9 @@ pub enum Command {
     },
     /// Requests a snapshot.
     RequestSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// Its id.
         id: SnapshotId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
         /// `schedule`, `demand` or `sync`.
         reason: String,
@@ -155,11 +139,9 @@ pub enum Command {
     },
     /// Makes a snapshot restorable. Its blocks and image are durable before this is submitted.
     CompleteSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// The snapshot.
         id: SnapshotId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The image.
         image: ImageRef,
@@ -170,14 +152,12 @@ pub enum Command {
     },
     /// Removes a snapshot.
     DropSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// The snapshot.
         id: SnapshotId,
     },
     /// Sets when the next scheduled snapshot is due.
     ScheduleSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// Milliseconds since 1970; `None` if none is scheduled.
         next_ms: Option<i64>,
@@ -186,7 +166,6 @@ pub enum Command {
     CreateRestore {
         /// Chosen by the submitter; the same token again is the same restore, even if it was planned differently.
         token: u64,
-        /// The replica set.
         set: ReplicaSetId,
         /// The request, for the node that carries it out.
         request_json: String,
@@ -255,7 +234,6 @@ pub enum Command {
     },
     /// Lets one agent, and no other, stream a deployment.
     GrantLease {
-        /// The deployment.
         deployment: DeploymentName,
         /// The agent's id.
         agent: String,
@@ -264,7 +242,6 @@ pub enum Command {
     },
     /// Sets when snapshots of a deployment are taken and how long they are kept. Existing snapshots keep their expiry.
     SetSchedule {
-        /// The deployment.
         name: DeploymentName,
         /// Seconds between snapshots.
         interval_s: u64,
@@ -277,7 +254,6 @@ pub enum Command {
     },
     /// Changes how long one snapshot is kept.
     UpdateSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// The snapshot.
         id: SnapshotId,
@@ -289,11 +265,9 @@ pub enum Command {
     },
     /// Removes an expired snapshot. Refused while [`crate::retention::plan`] has a reason to keep it.
     ExpireSnapshot {
-        /// The replica set.
         set: ReplicaSetId,
         /// The snapshot.
         id: SnapshotId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// By the owner's clock, milliseconds since 1970.
         now_ms: i64,
@@ -301,11 +275,9 @@ pub enum Command {
     /// Expires the oplog of one incarnation up to a position. This happens before it is deleted, so that nothing is
     /// offered that may be gone. Refused while [`crate::retention::plan`] needs it.
     TrimOplog {
-        /// The replica set.
         set: ReplicaSetId,
         /// The incarnation.
         incarnation: Incarnation,
-        /// The sender's epoch.
         epoch: Epoch,
         /// Entries after this stay.
         keep_after: Optime,
@@ -314,7 +286,6 @@ pub enum Command {
     },
     /// Requests a groom.
     RequestGroom {
-        /// The replica set.
         set: ReplicaSetId,
         /// Whether to report only what would be removed.
         dry_run: bool,
@@ -324,18 +295,14 @@ pub enum Command {
     /// Condemns packs. Their living blocks are durable elsewhere before this is submitted. From now on no owner relies
     /// on these packs, and they may be deleted.
     CondemnPacks {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The keys of the packs.
         packs: Vec<String>,
     },
     /// Reports that condemned packs are deleted.
     PacksRemoved {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The keys of the packs.
         packs: Vec<String>,
@@ -343,16 +310,13 @@ pub enum Command {
     /// Reports how a groom ended, and removes the request that it carried out.
     #[serde(rename = "NoteGroom")]
     ReportGroom {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The report.
         report: GroomReport,
     },
     /// Requests a check of stored data. Answers [`Response::CheckAsked`].
     AskCheck {
-        /// The replica set.
         set: ReplicaSetId,
         /// Chosen by the submitter; the same token again is the same check.
         token: u64,
@@ -365,9 +329,7 @@ pub enum Command {
     },
     /// Reports the progress of a check; a check that has ended does not change.
     UpdateCheck {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The number of the check.
         number: u64,
@@ -377,9 +339,7 @@ pub enum Command {
     /// Reports the progress of the scrub cycle, which reads the whole store in daily parts.
     #[serde(rename = "SetPass")]
     SetScrubCycle {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The progress.
         #[serde(rename = "pass")]
@@ -388,9 +348,7 @@ pub enum Command {
     /// Reports a damaged object, or which snapshots the damage concerns now.
     #[serde(rename = "NoteDamage")]
     ReportDamage {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The object's key in the store.
         object: String,
@@ -399,9 +357,7 @@ pub enum Command {
     },
     /// Reports that a damaged object is whole again, or no longer needed.
     ClearDamage {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The object's key in the store.
         object: String,
@@ -448,7 +404,6 @@ pub enum Command {
     },
     /// Replaces the wrapped data key of a deployment, after another master key has wrapped the same data key.
     RewrapKey {
-        /// The deployment.
         name: DeploymentName,
         /// The same data key, wrapped again, at the next revision.
         key: WrappedKey,
@@ -461,7 +416,6 @@ pub enum Command {
     },
     /// Records what an agent found at the source: the deployment is a sharded cluster with these members.
     SetSharding {
-        /// The deployment.
         name: DeploymentName,
         /// Its present members.
         found: Sharding,
@@ -470,7 +424,6 @@ pub enum Command {
     },
     /// Opens a checkpoint of a sharded cluster. From now on no member's head goes beyond the member's no-op entry.
     OpenCheckpoint {
-        /// The deployment.
         name: DeploymentName,
         /// The id that the snapshots of all members will have.
         id: SnapshotId,
@@ -488,7 +441,6 @@ pub enum Command {
         id: SnapshotId,
         /// The attempt.
         attempt: u32,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The position of the no-op entry.
         at: Ts,
@@ -503,7 +455,6 @@ pub enum Command {
         id: SnapshotId,
         /// The attempt.
         attempt: u32,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The image.
         #[serde(rename = "cut")]
@@ -511,7 +462,6 @@ pub enum Command {
     },
     /// Ends a checkpoint without snapshots.
     FailCheckpoint {
-        /// The deployment.
         name: DeploymentName,
         /// The checkpoint.
         id: SnapshotId,
@@ -536,7 +486,6 @@ pub enum Command {
     },
     /// Ends the pause before the next attempt at a checkpoint.
     ResumeCheckpoint {
-        /// The deployment.
         name: DeploymentName,
         /// The checkpoint.
         id: SnapshotId,
@@ -545,7 +494,6 @@ pub enum Command {
     },
     /// Sets whether the balancer of a sharded cluster is stopped for checkpoints.
     SetStopBalancer {
-        /// The deployment.
         name: DeploymentName,
         /// Whether it is stopped.
         stop: bool,
@@ -553,7 +501,6 @@ pub enum Command {
     /// Reports the outcome of a step with the balancer.
     #[serde(rename = "NoteBalancer")]
     ReportBalancer {
-        /// The deployment.
         name: DeploymentName,
         /// The number of the step.
         step: u64,
@@ -577,7 +524,6 @@ pub enum Command {
     },
     /// Changes the connection string of a deployment, after an agent has tried the new one.
     SetSource {
-        /// The deployment.
         name: DeploymentName,
         /// Connection string of the source, credentials included.
         uri: String,
@@ -596,14 +542,12 @@ pub enum Command {
     },
     /// Keeps the snapshots and the oplog of an instant until a user releases the hold; see [`crate::holds`].
     PlaceHold {
-        /// The deployment.
         name: DeploymentName,
         /// The hold; its window is set to the point-in-time window of the deployment.
         hold: Hold,
     },
     /// Releases a hold, so that retention may remove what it kept.
     ReleaseHold {
-        /// The deployment.
         name: DeploymentName,
         /// The number of the hold.
         number: u64,
@@ -612,7 +556,6 @@ pub enum Command {
     },
     /// Sets which collections are emptied on purpose, so that this is not taken for a loss.
     ExpectPurges {
-        /// The deployment.
         name: DeploymentName,
         /// Patterns `db.coll`, `db.*`, `*`; they replace those given before.
         patterns: BTreeSet<String>,
@@ -621,11 +564,9 @@ pub enum Command {
     /// happens before it is deleted, so that nothing is offered that may be gone. Refused while
     /// [`crate::retention::plan`] needs it.
     TrimOplogBetween {
-        /// The replica set.
         set: ReplicaSetId,
         /// The incarnation.
         incarnation: Incarnation,
-        /// The sender's epoch.
         epoch: Epoch,
         /// Entries after this one go…
         after: Optime,
@@ -636,9 +577,7 @@ pub enum Command {
     },
     /// Publishes the image of a head that differed from its source and was repaired.
     PublishRepair {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The image, and what was repaired.
         repaired: RepairedImage,
@@ -652,7 +591,6 @@ pub enum Command {
     },
     /// Records which members an agent sees at the source.
     RecordMembers {
-        /// The replica set.
         set: ReplicaSetId,
         /// The agent's incarnation.
         incarnation: Incarnation,
@@ -661,11 +599,8 @@ pub enum Command {
     },
     /// Records that the head cannot apply an oplog entry, or that it has applied it after all.
     SetHeadStop {
-        /// The replica set.
         set: ReplicaSetId,
-        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// The sender's epoch.
         epoch: Epoch,
         /// The entry before it, and the reason for users.
         stop: Option<(Optime, String)>,
