@@ -24,6 +24,7 @@ store:
   uri: file:/var/lib/headwater/store  # where backups are stored: file:PATH, mongodb://HOSTS/DATABASE, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
   oplogUri: ""                        # where oplog slices are stored; empty for store.uri
   syncUri: ""                         # where sync slices are stored; empty for store.uri
+  deletionDelay: ""                   # time for which a deletion can be taken back, the same for all nodes; empty leaves it as it is, 7d in a new cluster
 
 encryption:
   masterKeyFile: ""                   # file with master keys, the current one first; empty for none

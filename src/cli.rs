@@ -40,6 +40,7 @@ mod support;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod trash;
 mod typed;
 mod uri;
 mod verification;
@@ -114,6 +115,9 @@ enum Command {
     /// Keep the state before a loss until it is released
     #[command(subcommand)]
     Hold(hold::Hold),
+    /// List deletions that wait, and take them back
+    #[command(subcommand)]
+    Trash(trash::Trash),
     /// List and acknowledge alerts
     #[command(subcommand)]
     Alerts(alerts::Alerts),
@@ -261,6 +265,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Schedule(schedule) => ask(global, schedule, schedule::Schedule::run),
         Command::Groom(groom) => ask(global, groom, groom::Groom::run),
         Command::Hold(hold) => ask(global, hold, hold::Hold::run),
+        Command::Trash(trash) => ask(global, trash, trash::Trash::run),
         Command::Alerts(alerts) => ask(global, alerts, alerts::Alerts::run),
         Command::Verify(verify) => ask(global, verify, verify::Verify::run),
         Command::Check(check) => ask(global, check, check::Check::run),

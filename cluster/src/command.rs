@@ -1,5 +1,7 @@
 //! The commands that change the control state.
 
+mod trash;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, WrappedKey};
@@ -23,6 +25,7 @@ pub use crate::records::restores::{PinnedImage, RestoreProgress};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
+pub use trash::TrashCommand;
 
 /// A change of the control state.
 ///
@@ -34,7 +37,10 @@ use crate::records::timetable::ReferenceTime;
 ///
 /// Stored and sent by name; [`crate::codec`] says how a command may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields that most commands share are explained once, above")]
+#[expect(
+    missing_docs,
+    reason = "the fields that most commands share are explained once, above"
+)]
 pub enum Command {
     /// Protects a deployment.
     AddDeployment {
@@ -48,11 +54,14 @@ pub enum Command {
         created_ms: i64,
         /// The wrapped data key that encrypts everything stored of the deployment; `None`: not encrypted.
         key: Option<WrappedKey>,
+        /// See [`crate::Deployment::directory`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        directory: Option<DeploymentName>,
     },
     /// Removes a deployment with its replica sets and snapshots; its running restores fail.
-    RemoveDeployment {
-        name: DeploymentName,
-    },
+    RemoveDeployment { name: DeploymentName },
+    /// Changes the trash; see [`crate::trash`].
+    Trash(TrashCommand),
     /// Starts or stops the backup of a deployment.
     SetDeploymentActive {
         name: DeploymentName,
@@ -614,6 +623,7 @@ impl Command {
         match self {
             // Every node can read it by the time it is planned.
             Command::RaiseLevel { .. } => Level::FIRST,
+            Command::Trash(_) | Command::AddDeployment { directory: Some(_), .. } => Level::THIRD,
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }

@@ -119,6 +119,14 @@ pub mod retention {
     pub use crate::records::retention::*;
 }
 
+/// The trash, in which deletions wait.
+pub mod trash {
+    pub use crate::command::TrashCommand;
+    pub use crate::plan::trash::*;
+    pub use crate::queries::trash::*;
+    pub use crate::records::trash::*;
+}
+
 /// The config servers and shards of a deployment.
 pub mod sharding {
     pub use crate::plan::sharding::*;

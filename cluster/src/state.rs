@@ -24,6 +24,7 @@ use crate::records::nodes::{NodeId, NodeRecord};
 use crate::records::replica_sets::ReplicaSet;
 use crate::records::restores::Restore;
 use crate::records::snapshots::Snapshot;
+use crate::records::trash::{Deletions, TrashEntry};
 
 /// Everything on which the daemons of a cluster agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,12 @@ pub struct State {
     /// What retention keeps until a user releases it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub holds: BTreeMap<DeploymentName, Holds>,
+    /// The deletions that wait, by id.
+    #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
+    pub trash: PersistentMap<u64, TrashEntry>,
+    /// How long they wait.
+    #[serde(default, skip_serializing_if = "Deletions::is_unused")]
+    pub deletions: Deletions,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

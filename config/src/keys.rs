@@ -108,6 +108,11 @@ pub const STORE_SYNC_URI: Key = Key {
     path: "store.syncUri",
     meaning: "where sync slices are stored; empty for store.uri",
 };
+/// How long deletions wait in the trash.
+pub const STORE_DELETION_DELAY: Key = Key {
+    path: "store.deletionDelay",
+    meaning: "time for which a deletion can be taken back, the same for all nodes; empty leaves it as it is, 7d in a new cluster",
+};
 /// How often snapshots are taken.
 pub const SNAPSHOTS_INTERVAL: Key = Key {
     path: "snapshots.interval",
@@ -250,7 +255,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 40] = [
+pub const KEYS: [Key; 41] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -263,6 +268,7 @@ pub const KEYS: [Key; 40] = [
     STORE_URI,
     STORE_OPLOG_URI,
     STORE_SYNC_URI,
+    STORE_DELETION_DELAY,
     ENCRYPTION_MASTER_KEY_FILE,
     ENCRYPTION_MASTER_KEY_COMMAND,
     ENCRYPTION_MASTER_KEY,

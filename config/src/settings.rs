@@ -47,6 +47,8 @@ pub struct Settings {
     pub oplog_store: Option<StoreUri>,
     /// Where sync slices are stored; `None` for the same place.
     pub sync_store: Option<StoreUri>,
+    /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
+    pub deletion_delay_seconds: Option<u64>,
     /// Where master keys come from; `None` if there are none.
     pub master_keys: Option<MasterKeySource>,
     /// Whether a new deployment is encrypted if the command that adds it does not say so.
@@ -192,6 +194,10 @@ impl Settings {
             store: lookup.get(keys::STORE_URI, StoreUri::File(dir.join("store")), StoreUri::from_str)?,
             oplog_store: lookup.get(keys::STORE_OPLOG_URI, None, place_if_any)?,
             sync_store: lookup.get(keys::STORE_SYNC_URI, None, place_if_any)?,
+            deletion_delay_seconds: lookup.get(keys::STORE_DELETION_DELAY, None, |text| match text {
+                "" => Ok(None),
+                text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
+            })?,
             master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             snapshot_interval_seconds: lookup.get(

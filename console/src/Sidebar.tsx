@@ -10,6 +10,7 @@ import {
   RadioTower,
   ScrollText,
   Server,
+  Trash2,
 } from "lucide-preact";
 import type { ComponentType } from "preact";
 import { useState } from "preact/hooks";
@@ -20,6 +21,7 @@ import { ClusterPage } from "./pages/ClusterPage";
 import { KeysPage } from "./pages/KeysPage";
 import { OverviewPage } from "./pages/OverviewPage";
 import { StoresPage } from "./pages/StoresPage";
+import { TrashPage } from "./pages/TrashPage";
 import { RestoresPage } from "./restore/RestoresPage";
 import { mayLeave } from "./state/leaving";
 import { theme, timeZone } from "./state/preferences";
@@ -32,6 +34,7 @@ export const SECTIONS: { path: string; title: string; Icon: LucideIcon; View: Co
   { path: "", title: "Overview", Icon: LayoutDashboard, View: OverviewPage },
   { path: "restores", title: "Restores", Icon: ArchiveRestore, View: RestoresPage },
   { path: "alerts", title: "Alerts", Icon: Bell, View: AlertsPage },
+  { path: "trash", title: "Trash", Icon: Trash2, View: TrashPage },
   { path: "cluster", title: "Cluster", Icon: Server, View: ClusterPage },
   { path: "agents", title: "Agents", Icon: RadioTower, View: AgentsPage },
   { path: "stores", title: "Stores", Icon: HardDrive, View: StoresPage },

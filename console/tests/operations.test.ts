@@ -122,7 +122,7 @@ test("nothing that is held or kept is deleted without a confirmation", () =>
     const demands = (name: RegExp) => user.find("checkbox", name).and(user.page.locator(":invalid")).waitFor();
     await user.open("deployments/shop/snapshots");
     await user.press("Delete", user.row(id));
-    await demands(/a hold keeps it/);
+    await user.sees("Release the hold first");
     await demands(/marked to be kept/);
     await user.press("Back");
     await user.press("Release", user.row(id));

@@ -204,8 +204,11 @@ asAdmin("keys, holds, checks and settings are changed, and the audit log has it"
   await act("deployments/staging/maintenance", "Start check");
   await act("deployments/staging/settings", "Stop backup");
   await act("deployments/staging/settings", "Remove deployment", confirmed);
+  await act("trash", "Take back", { Name: "rescued" }, "the deployment was removed");
+  assert.ok((await servers.call<SnapshotView[]>("GET", "deployments/rescued/snapshots")).length > 0);
+  await servers.call("DELETE", "deployments/rescued");
   await user.open("audit");
-  for (const action of ["access revoke", "hold release", "deployment stop", "deployment remove"])
+  for (const action of ["access revoke", "hold release", "deployment stop", "deployment remove", "trash restore"])
     await user.sees(action);
 });
 

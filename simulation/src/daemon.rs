@@ -155,6 +155,7 @@ impl Run {
         let listed = all.filter(|name| self.is_bootstrapped() || !self.founder && **name != self.name);
         Ok(Settings {
             join: listed.map(|name| (*name).to_owned()).collect(),
+            deletion_delay_seconds: self.parts.draw.deletion_delay_s,
             ..Settings::resolve(&sources).map_err(|error| error.to_string())?
         })
     }

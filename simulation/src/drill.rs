@@ -29,6 +29,7 @@ pub fn adapt(draw: &mut Draw) {
     (draw.daemons, draw.agents) = (1, 1);
     draw.cluster = None;
     draw.short_window = None;
+    draw.deletion_delay_s = Some(60);
     draw.snapshot_interval_s = STEP.as_secs();
     draw.workload.documents = draw.workload.documents.max(200);
     draw.workload.collections = draw.workload.collections.max(3);

@@ -47,6 +47,7 @@ pub mod store;
 pub mod store_drill;
 pub mod time;
 pub mod trace;
+pub mod trash;
 pub mod user;
 pub mod user_actions;
 pub mod world;

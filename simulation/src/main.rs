@@ -48,6 +48,9 @@ struct Flags {
     /// Every database is dropped, and ten days pass
     #[arg(long, group = "story")]
     drill: bool,
+    /// Remove the deployment, set the clocks forward, and take it back from the trash
+    #[arg(long)]
+    trash: bool,
     /// The source differs from its oplog
     #[arg(long, group = "story")]
     diverge: bool,
@@ -100,6 +103,7 @@ fn arguments(flags: Flags) -> Arguments {
     let drills = [
         (flags.drill, Drill::Ransom),
         (flags.diverge, Drill::Divergence),
+        (flags.trash, Drill::Trash),
         (flags.store, Drill::Store),
         (flags.uploads, Drill::Uploads),
     ];
@@ -130,6 +134,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
     let drill = match options.drill {
         Some(Drill::Ransom) => " --drill",
         Some(Drill::Divergence) => " --diverge",
+        Some(Drill::Trash) => " --trash",
         Some(Drill::Store) => " --store",
         Some(Drill::Uploads) => " --uploads",
         None => "",

@@ -21,7 +21,7 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     bit_rot, chaos, cluster_restores, divergence, drill, entropy, members, mutants_active, store_drill, time, trace,
-    user_actions,
+    trash, user_actions,
 };
 
 /// The options of a run.
@@ -48,6 +48,8 @@ pub enum Drill {
     Store,
     /// See [`store_drill::fail_slowly`].
     Uploads,
+    /// See [`trash::drill`].
+    Trash,
 }
 
 /// The result of a run.
@@ -147,6 +149,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Ransom) => drill::adapt(&mut draw),
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
         Some(Drill::Store | Drill::Uploads) => store_drill::adapt(&mut draw),
+        Some(Drill::Trash) => trash::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -166,6 +169,10 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         }
         Some(Drill::Uploads) => {
             let failed = store_drill::fail_slowly(&world).await.err();
+            world.parts.oracle.violation().or(failed)
+        }
+        Some(Drill::Trash) => {
+            let failed = trash::drill(&world).await.err();
             world.parts.oracle.violation().or(failed)
         }
         None => phases(&world).await,
@@ -287,8 +294,9 @@ fn lags(status: &Status, id: &ReplicaSetId, source: &Shared, expected: Option<&s
 }
 
 /// Checks all acknowledged and offered data. The world must be idle.
-async fn rest(world: &World) -> Result<(), Violation> {
+pub(crate) async fn rest(world: &World) -> Result<(), Violation> {
     let oracle = &world.parts.oracle;
+    trash::take_all_back(world).await;
     if world.parts.draw.short_window.is_some() {
         // Stops snapshots from expiring, and waits until those that had expired already are removed.
         user_actions::schedule(world, 30, 24).await;

@@ -142,6 +142,8 @@ pub struct Draw {
     pub merge_slices: usize,
     /// The point-in-time window in hours, in worlds whose snapshots expire as soon as they are complete.
     pub short_window: Option<u32>,
+    /// The setting `store.deletionDelay`, in seconds. The default outlasts every world.
+    pub deletion_delay_s: Option<u64>,
     /// Whether metrics are collected.
     pub metrics: bool,
     /// Number of stored objects in which a bit flips at the end.
@@ -214,6 +216,7 @@ impl Draw {
             tend_seconds: 60,
             merge_slices: 64,
             short_window: None,
+            deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
             metrics: false,
             rot: 0,
             slices: None,

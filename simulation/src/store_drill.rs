@@ -39,11 +39,11 @@ pub fn adapt(draw: &mut Draw) {
     draw.workload.rate = draw.workload.rate.min(10);
 }
 
-fn failed(why: impl ToString) -> Violation {
+pub(crate) fn failed(why: impl ToString) -> Violation {
     Violation::Drill(why.to_string())
 }
 
-async fn protect(world: &Rc<World>) -> Result<(), Violation> {
+pub(crate) async fn protect(world: &Rc<World>) -> Result<(), Violation> {
     let protecting = world.clone();
     crate::process::spawn(async move { user_actions::protect(&protecting).await });
     // Users go on writing, and all other faults end.

@@ -5,6 +5,7 @@ use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::{AddDeployment, At, Destination, RestoreOrder, RestoreRequest};
 use headwater_protocol::integrity::{CheckRequest, VerificationRequest};
 use headwater_protocol::retention::{GroomRequest, ScheduleChange, SnapshotChange};
+use headwater_protocol::trash::TrashRestore;
 use serde::Serialize;
 
 use crate::http_client::bearer;
@@ -32,6 +33,12 @@ pub enum UserRequest {
     Holds(DeploymentName),
     /// Releases a hold.
     ReleaseHold(DeploymentName, u64),
+    /// Removes a deployment.
+    RemoveDeployment(DeploymentName),
+    /// Lists the trash.
+    Trash,
+    /// Takes a deletion back.
+    TakeBack(u64),
     /// Starts a groom.
     Groom(DeploymentName, GroomRequest),
     /// Starts a check.
@@ -70,6 +77,9 @@ impl UserRequest {
             UserRequest::Schedule(name, change) => post(one(name, "/schedule"), change),
             UserRequest::Holds(name) => get(one(name, "/holds")),
             UserRequest::ReleaseHold(name, number) => delete(one(name, &format!("/holds/{number}"))),
+            UserRequest::RemoveDeployment(name) => delete(one(name, "")),
+            UserRequest::Trash => get("/api/v1/trash".to_owned()),
+            UserRequest::TakeBack(id) => post(format!("/api/v1/trash/{id}/restore"), &TrashRestore::default()),
             UserRequest::Groom(name, groom) => post(one(name, "/groom"), groom),
             UserRequest::Check(name, check) => post(one(name, "/check"), check),
             UserRequest::RestoreVerification(name, verification) => post(one(name, "/proof"), verification),

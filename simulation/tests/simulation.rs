@@ -197,6 +197,15 @@ fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
 }
 
 #[test]
+fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay() {
+    let drill = Options {
+        drill: Some(Drill::Trash),
+        ..SWARM
+    };
+    none_failed(&all(0..1, drill));
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_two_processes() {
     let hashes = |threads: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::cli::uri::Source;
 use crate::cli::waiting::Waiting;
-use crate::cli::{complete, deployment_name, losses, preview, status, timeline};
+use crate::cli::{complete, deployment_name, losses, preview, status, timeline, trash};
 use crate::confirm;
 use crate::output::{Format, pairs, table};
 
@@ -205,24 +205,25 @@ impl Deployment {
             Deployment::Remove { name, dry_run, yes } => {
                 // The name is checked before the user has to confirm anything.
                 let _: DeploymentView = client.get(&one(&name)).await?;
+                let outlook = trash::outlook(client).await?;
                 if dry_run {
                     let timeline = timeline::of(client, &name).await?;
                     let (lost, about) = losses::of_removal(&name, &timeline);
                     let snapshots: Vec<_> = timeline.snapshots.iter().map(|view| &view.id).collect();
                     let would = json!({ "deployment": name, "snapshots": snapshots, "no_longer_restorable": lost });
-                    return preview::print(format, would, &about);
+                    return preview::print(format, would, &format!("{about} {outlook}"));
                 }
                 if !yes {
                     // If the store cannot be read there is no timeline. The deployment can be removed all the same.
                     let about = match timeline::of(client, &name).await {
                         Ok(timeline) => losses::of_removal(&name, &timeline).1,
-                        Err(_) => format!("{name} and every snapshot of it will be removed permanently."),
+                        Err(_) => format!("{name} and every snapshot of it will be removed."),
                     };
-                    confirm::typed(&about, name.as_str(), yes)?;
+                    confirm::typed(&format!("{about} {outlook}"), name.as_str(), yes)?;
                 }
                 client.delete(&one(&name)).await?;
                 let done = json!({ "removed": name });
-                format.print(&done, |_| format!("{name} is removed."))
+                format.print(&done, |_| format!("{name} is removed. {outlook}"))
             }
         }
     }

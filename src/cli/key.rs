@@ -8,10 +8,12 @@ use headwater_host::Entropy;
 use headwater_host::real::OsEntropy;
 use headwater_model::{DeploymentName, MasterKeyId};
 use headwater_protocol::admin::{DeploymentView, Rewrapped};
+use headwater_protocol::trash::TrashView;
 use headwater_store::sealed::key_file;
 use serde::Serialize;
 
 use crate::cli::key_export::Export;
+use crate::cli::trash;
 use crate::output::{Format, table};
 
 /// Create and rotate the master keys of encrypted backups.
@@ -42,6 +44,8 @@ pub enum Key {
 #[derive(Serialize)]
 struct Rotated {
     deployment: DeploymentName,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    in_trash: Option<u64>,
     #[serde(flatten)]
     now: Rewrapped,
 }
@@ -65,20 +69,35 @@ impl Key {
             Key::Export(export) => export.run(format).await,
             Key::List => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
-                format.print(&views, |views| list(views))
+                let trash = trash::read(client).await?;
+                format.print(&views, |views| list(views, &trash))
             }
             Key::Rotate { name } => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
-                let wanted = |view: &&DeploymentView| match &name {
-                    Some(name) => view.name == *name,
-                    None => view.encryption.is_some(),
-                };
+                let is_wanted = |of: &DeploymentName| name.as_ref().is_none_or(|name| name == of);
+                let listed = views
+                    .into_iter()
+                    .filter(|view| name.is_some() || view.encryption.is_some());
+                let listed = listed.map(|view| (format!("/api/v1/deployments/{}", view.name), view.name, None));
+                // Otherwise the former master key would still be needed, for them and for a recovery.
+                let trashed = trash::read(client)
+                    .await?
+                    .entries
+                    .into_iter()
+                    .filter(|entry| entry.encryption.is_some());
+                let trashed = trashed.map(|entry| {
+                    (
+                        format!("{}/{}", trash::PATH, entry.id),
+                        entry.deployment,
+                        Some(entry.id),
+                    )
+                });
                 let mut rotated = Vec::new();
-                for view in views.iter().filter(wanted) {
-                    let path = format!("/api/v1/deployments/{}/rewrap", view.name);
-                    let now: Rewrapped = client.post_empty(&path).await?;
+                for (path, deployment, in_trash) in listed.chain(trashed).filter(|(_, of, _)| is_wanted(of)) {
+                    let now = client.post_empty(&format!("{path}/rewrap")).await?;
                     rotated.push(Rotated {
-                        deployment: view.name.clone(),
+                        deployment,
+                        in_trash,
                         now,
                     });
                 }
@@ -91,16 +110,19 @@ impl Key {
     }
 }
 
-fn list(views: &[DeploymentView]) -> String {
-    let row = |view: &DeploymentView| {
-        let encryption = view.encryption.as_ref()?;
-        let (master, data) = (encryption.master_key.to_string(), encryption.data_key.to_string());
-        Some(vec![view.name.to_string(), master, data])
-    };
-    let rows = views.iter().filter_map(row).collect();
+fn list(views: &[DeploymentView], trash: &TrashView) -> String {
+    let listed = views.iter().map(|view| (view.name.to_string(), &view.encryption));
+    let trashed = trash
+        .entries
+        .iter()
+        .map(|entry| (format!("{} (in the trash)", entry.deployment), &entry.encryption));
+    let rows = listed.chain(trashed).filter_map(|(name, keys)| {
+        keys.as_ref()
+            .map(|keys| vec![name, keys.master_key.to_string(), keys.data_key.to_string()])
+    });
     table(
         &["deployment", "master key", "data key"],
-        rows,
+        rows.collect(),
         "No deployment is encrypted.",
     )
 }
@@ -108,9 +130,13 @@ fn list(views: &[DeploymentView]) -> String {
 fn done(rotated: &[Rotated]) -> String {
     let line = |one: &Rotated| {
         let master = &one.now.encryption.master_key;
+        let place = one.in_trash.map_or("", |_| " in the trash");
         match one.now.changed {
-            true => format!("{} is encrypted with master key {master} now.", one.deployment),
-            false => format!("{} was encrypted with master key {master} already.", one.deployment),
+            true => format!("{}{place} is encrypted with master key {master} now.", one.deployment),
+            false => format!(
+                "{}{place} was encrypted with master key {master} already.",
+                one.deployment
+            ),
         }
     };
     match rotated.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_cluster::retention::Reason;
 use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
 use headwater_protocol::admin::{DeploymentView, Position, SnapshotView, Timeline, TimelineRange};
 use serde::Serialize;
@@ -9,8 +10,8 @@ use serde::Serialize;
 use crate::output::{bytes, counted};
 use crate::restore_point;
 
-/// The snapshots of this instant or an earlier one, in milliseconds since 1970. Left out are kept ones, and the newest
-/// undamaged one of each replica set, so that something can always be restored.
+/// The snapshots of this instant or an earlier one, in milliseconds since 1970. Left out are kept and held ones, and the
+/// newest undamaged one of each replica set, so that something can always be restored.
 pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     let mut newest: BTreeMap<ReplicaSetId, _> = BTreeMap::new();
     for view in views.iter().filter(|view| view.complete && view.damaged.is_none()) {
@@ -19,7 +20,8 @@ pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     }
     let goes = |view: &SnapshotView| {
         let is_old = view.at.is_some_and(|at| i64::from(at.t) * 1000 <= last_ms);
-        is_old && view.complete && !view.keep && newest.get(&view.replica_set) != Some(&view.at)
+        let is_held = view.kept_because.iter().any(|reason| reason == Reason::Hold.text());
+        is_old && view.complete && !view.keep && !is_held && newest.get(&view.replica_set) != Some(&view.at)
     };
     views.into_iter().filter(goes).collect()
 }
@@ -30,7 +32,7 @@ pub fn about(name: &DeploymentName, going: &[SnapshotView]) -> String {
     let ids: Vec<&str> = going.iter().map(|view| view.id.as_str()).collect();
     let last = going.iter().filter_map(|view| view.at).max();
     format!(
-        "{} of {name} will be deleted permanently, up to that of {} ({} of data): {}.",
+        "{} of {name} will be deleted, up to that of {} ({} of data): {}.",
         counted(going.len(), "snapshot"),
         last.map_or_else(String::new, restore_point::position),
         bytes(data),
@@ -152,7 +154,7 @@ pub fn of_removal(name: &DeploymentName, timeline: &Timeline) -> (Vec<Lost>, Str
         [] => String::new(),
         lost => format!(" {}", lost_text(lost)),
     };
-    let about = format!("{name} and every snapshot of it will be removed permanently. {snapshots}{then}");
+    let about = format!("{name} and every snapshot of it will be removed. {snapshots}{then}");
     (lost, about)
 }
 
@@ -251,6 +253,7 @@ mod tests {
         let all = vec![
             snapshot("old", 10, same()),
             snapshot("kept", 11, serde_json::json!({ "keep": true })),
+            snapshot("held", 9, serde_json::json!({ "kept_because": ["a hold keeps it"] })),
             snapshot("waits", 0, serde_json::json!({ "complete": false, "at": null })),
             snapshot("sound", 20, same()),
             snapshot("damaged", 30, serde_json::json!({ "damaged": "pack 7" })),

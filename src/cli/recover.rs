@@ -211,6 +211,7 @@ fn shown(report: &Report) -> String {
 
 fn deployment_row(deployment: &DeploymentReport) -> Vec<String> {
     let streams = match (deployment.active, deployment.needs_source) {
+        _ if deployment.in_trash.is_some() => "no, it is in the trash",
         (_, true) => "after its connection string is given again",
         (true, false) => "yes",
         (false, false) => "stopped",

@@ -9,7 +9,7 @@ use headwater_protocol::admin::SnapshotView;
 use serde_json::json;
 
 use crate::cli::snapshot::{all, expiry, one};
-use crate::cli::{complete, losses, preview, snapshot_id, timeline};
+use crate::cli::{complete, losses, preview, snapshot_id, timeline, trash};
 use crate::confirm;
 use crate::output::{Format, bytes, counted};
 use crate::restore_point;
@@ -27,7 +27,7 @@ pub struct Delete {
     /// Id of the snapshot, or the last part of it
     #[arg(required_unless_present = "older_than", conflicts_with = "older_than", add = complete::snapshots())]
     id: Option<SnapshotId>,
-    /// All snapshots whose point in time is longer ago than this, except kept ones and the newest
+    /// All snapshots whose point in time is longer ago than this, except kept and held ones and the newest
     #[arg(long, value_name = "TIME", value_parser = expiry)]
     older_than: Option<u64>,
     /// Delete it even if it is the last restorable point of the deployment
@@ -56,8 +56,9 @@ impl Delete {
         let view: SnapshotView = client.get(&one(name, &id)).await?;
         let timeline = timeline::of(client, name).await?;
         let lost = losses::lost(&timeline, &[&id]);
+        let outlook = trash::outlook(client).await?;
         let about = format!(
-            "Snapshot {id} of {name}, created {} ({} of data), will be deleted permanently. {}",
+            "Snapshot {id} of {name}, created {} ({} of data), will be deleted. {} {outlook}",
             view.created,
             bytes(view.logical_bytes),
             losses::lost_text(&lost)
@@ -75,7 +76,7 @@ impl Delete {
         let force = if self.force { "?force=true" } else { "" };
         client.delete(&format!("{}{force}", one(name, &id))).await?;
         let done = json!({ "deleted": id });
-        format.print(&done, |_| format!("Snapshot {id} of {name} is deleted."))
+        format.print(&done, |_| format!("Snapshot {id} of {name} is deleted. {outlook}"))
     }
 
     async fn delete_older(self, client: &Client, format: Format) -> Outcome {
@@ -91,9 +92,10 @@ impl Delete {
             let would = json!({ "snapshots": ids, "no_longer_restorable": [] });
             return preview::print(format, would, &format!("No snapshot of {name} is that old."));
         }
+        let outlook = trash::outlook(client).await?;
         if !going.is_empty() {
             let lost = losses::lost(&timeline::of(client, name).await?, &ids);
-            let about = format!("{} {}", losses::about(name, &going), losses::lost_text(&lost));
+            let about = format!("{} {} {outlook}", losses::about(name, &going), losses::lost_text(&lost));
             if self.dry_run {
                 let would = json!({ "snapshots": ids, "no_longer_restorable": lost });
                 return preview::print(format, would, &about);
@@ -111,7 +113,7 @@ impl Delete {
         }
         let done = json!({ "deleted": deleted });
         format.print(&done, |_| {
-            format!("Deleted {} of {name}.", counted(deleted.len(), "snapshot"))
+            format!("Deleted {} of {name}. {outlook}", counted(deleted.len(), "snapshot"))
         })
     }
 }

@@ -15,6 +15,8 @@ use crate::ports::free_port;
 use crate::process::{Process, log_tail};
 use crate::until;
 
+const DELETION_DELAY: &str = "HEADWATER_STORE_DELETION_DELAY";
+
 /// A daemon, an agent, and commands for them. Dropping it kills the processes.
 #[derive(Debug)]
 pub struct Headwater {
@@ -64,8 +66,12 @@ impl Headwater {
             agent: None,
             agent_flags: Vec::new(),
             services: None,
-            // The disk of the machine may be nearly full, and no test is to depend on that.
-            environment: vec![("HEADWATER_ALERTS_FREE_SPACE".to_owned(), "0%".to_owned())],
+            environment: vec![
+                // The disk of the machine may be nearly full, and no test is to depend on that.
+                ("HEADWATER_ALERTS_FREE_SPACE".to_owned(), "0%".to_owned()),
+                // No test can wait a week for the effect of a deletion.
+                (DELETION_DELAY.to_owned(), "0s".to_owned()),
+            ],
             store: None,
             ca_file: None,
             steps_back: false,
@@ -76,6 +82,11 @@ impl Headwater {
     pub fn with_env(mut self, name: &str, value: &str) -> Headwater {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Lets deletions wait in the trash; an empty text gives the product's default.
+    pub fn with_deletion_delay(self, delay: &str) -> Headwater {
+        self.with_env(DELETION_DELAY, delay)
     }
 
     /// Turns on TLS: daemons use `certificate`, and everything trusts the authorities in `ca_file`.

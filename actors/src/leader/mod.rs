@@ -7,6 +7,7 @@ mod checkpoint_coordinator;
 mod feature_level;
 pub(crate) mod scheduler;
 pub(crate) mod supervisor;
+mod trash_keeper;
 
 use std::sync::Arc;
 use std::time::Duration;

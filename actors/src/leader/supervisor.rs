@@ -10,6 +10,7 @@ use headwater_host::Lane;
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
+use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
 use crate::tree::{Child, Link, Place, Role, Steps, Subject, Supervised};
 
@@ -31,7 +32,7 @@ impl Supervised for LeaderSupervisor {
             place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
             place.supervise(Lane::Control, Subject::Node, &leadership.coordinator, node.ctx.clone()),
             place.supervise_timer::<FeatureLevel>((node.ctx.clone(), node.peers.clone())),
-            // These two read every deployment, which would delay pings.
+            // These read every deployment or the whole trash, which would delay pings.
             place.supervise::<AlertMonitor>(
                 Lane::Data(0),
                 Subject::Node,
@@ -39,6 +40,7 @@ impl Supervised for LeaderSupervisor {
                 (node.ctx.clone(), survey),
             ),
             place.supervise::<CatalogWriter>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
+            place.supervise::<TrashKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
         ];
         Ok(LeaderSupervisor(Steps::new(Children { _children }, place)))
     }
@@ -49,7 +51,7 @@ impl Supervised for LeaderSupervisor {
 }
 
 pub(crate) struct Children {
-    _children: [Child; 5],
+    _children: [Child; 6],
 }
 
 impl Work for Children {

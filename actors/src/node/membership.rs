@@ -14,6 +14,7 @@ use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::submit::submit;
 use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_backup::node::rpc::{PeerRequest, ask};
+use headwater_backup::node::trash::protect_new_cluster;
 use headwater_cluster::{Addresses, Command, Control, NodeId, ReplicaSet, Response};
 use headwater_model::Epoch;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
@@ -121,6 +122,9 @@ impl Member {
             }
             let cluster = self.ctx.tuning.cluster.clone();
             submit(control, Command::BeginCluster { cluster, nodes }).await?;
+        }
+        if control.is_leader() {
+            protect_new_cluster(&self.ctx).await?;
         }
         // The leader that admits a node also removes the node that had this address before. It may have crashed between the
         // two, so ask again while the old one is listed.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{Epoch, redact};
 
 use super::replica_sets::next_epoch;
-use super::schedules;
+use super::{schedules, trash};
 use crate::records::balancer::Balancer;
 use crate::records::catalog::CatalogEntry;
 use crate::records::deployments::Deployment;
@@ -26,6 +26,7 @@ pub fn placeholder_deployment(now_ms: i64) -> Option<Deployment> {
         sharding: None,
         balancer: Balancer::default(),
         stored_as: BTreeMap::new(),
+        directory: None,
     })
 }
 
@@ -42,7 +43,12 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
         let message = "no recovery is running: only a new cluster can be recovered into";
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
-    match piece.clone() {
+    insert(state, piece.clone());
+    Ok(Response::Done)
+}
+
+pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
+    match piece {
         CatalogEntry::Deployment { name, deployment } => state.deployments.insert(name, deployment),
         CatalogEntry::ReplicaSet { set, record } if !state.replica_sets.contains_key(&set) => {
             let epoch = next_epoch(state);
@@ -50,8 +56,8 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
             let record = ReplicaSet { epoch, node, ..record };
             state.replica_sets.insert(set, record);
         }
-        // Added already, or carried out above.
-        CatalogEntry::Begin { .. } | CatalogEntry::ReplicaSet { .. } => {}
+        // Added already, or carried out above or by `Directories::arrange`.
+        CatalogEntry::Begin { .. } | CatalogEntry::ReplicaSet { .. } | CatalogEntry::Named { .. } => {}
         CatalogEntry::Snapshot { set, id, snapshot } => state.snapshots.insert((set, id), snapshot),
         CatalogEntry::Retired { set, incarnation } => _ = state.retired.insert(set, incarnation),
         CatalogEntry::OplogStart { set, incarnation, at } => state.oplog_starts.insert((set, incarnation), at),
@@ -81,9 +87,13 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
                 repairs.push(repair);
             }
         }
+        CatalogEntry::Trash { id, entry } => trash::import(state, id, entry),
+        CatalogEntry::Deletions { delay_s, last_id } => {
+            (state.deletions.delay_s, state.deletions.last_id) = (delay_s, last_id)
+        }
+        CatalogEntry::Erasing { directory, remains } => _ = state.deletions.erasing.insert(directory, remains),
         CatalogEntry::End => state.recovering = false,
     }
-    Ok(Response::Done)
 }
 
 fn begin(state: &mut State, recoveries: u64, last_epoch: Epoch, last_restore: u64) -> Answer {

@@ -8,6 +8,7 @@ use super::{replica_sets, restores, schedules};
 use crate::queries::deployments::find;
 use crate::records::balancer::Balancer;
 use crate::records::deployments::Deployment;
+use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
 
@@ -18,6 +19,7 @@ pub(crate) fn add(
     interval: u64,
     created_ms: i64,
     key: Option<&WrappedKey>,
+    directory: Option<&DeploymentName>,
 ) -> Answer {
     let schedule = schedules::begin(interval, created_ms)?;
     check_uri(uri)?;
@@ -61,12 +63,10 @@ pub(crate) fn add(
         }
         None => {}
     }
-    if state.deployments.len() >= limits::DEPLOYMENTS_MAX {
-        let message = format!(
-            "{} deployments are protected already, which is the limit",
-            limits::DEPLOYMENTS_MAX
-        );
-        return Err(Response::refused(RefusalKind::Limit, message));
+    check_room(state)?;
+    if state.level >= Level::THIRD && state.is_directory_taken(directory.unwrap_or(name)) {
+        let message = format!("another deployment called {name} was removed just now; try again");
+        return Err(Response::refused(RefusalKind::Conflict, message));
     }
     let deployment = Deployment {
         uri: uri.to_owned(),
@@ -77,9 +77,21 @@ pub(crate) fn add(
         sharding: None,
         balancer: Balancer::default(),
         stored_as: BTreeMap::new(),
+        directory: directory.cloned(),
     };
     state.deployments.insert(name.clone(), deployment);
     Ok(Response::Done)
+}
+
+pub(super) fn check_room(state: &State) -> Result<(), Response> {
+    if state.deployments.len() < limits::DEPLOYMENTS_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "{} deployments are protected already, which is the limit",
+        limits::DEPLOYMENTS_MAX
+    );
+    Err(Response::refused(RefusalKind::Limit, message))
 }
 
 fn check_uri(uri: &str) -> Result<(), Response> {
@@ -126,26 +138,27 @@ pub(crate) fn set_source(
 
 pub(crate) fn remove(state: &mut State, name: &DeploymentName) -> Answer {
     find(state, name)?;
+    for (set, known) in state.replica_sets.range(ReplicaSetId::all_of(name)) {
+        let last = state.retired.entry(set.clone()).or_default();
+        *last = known.incarnation.max(*last);
+    }
+    forget(state, name);
+    restores::fail_all_of(state, name);
+    Ok(Response::Done)
+}
+
+/// Takes a deployment out of every list.
+pub(super) fn forget(state: &mut State, name: &DeploymentName) {
     state.deployments.remove(name);
     state.leases.remove(name);
-    let State {
-        replica_sets, retired, ..
-    } = state;
-    replica_sets.retain(|set, known| {
-        let leaves = set.deployment() == name;
-        if leaves {
-            retired.insert(set.clone(), known.incarnation);
-        }
-        !leaves
-    });
+    state.replica_sets.retain(|set, _| set.deployment() != name);
+    state.integrity.retain(|set, _| set.deployment() != name);
     state.snapshots.retain(|(set, _), _| set.deployment() != name);
     state.oplog_starts.retain(|(set, _), _| set.deployment() != name);
     state.oplog_gaps.retain(|(set, _), _| set.deployment() != name);
     state.grooms.retain(|set, _| set.deployment() != name);
     state.checkpoints.remove(name);
     state.holds.remove(name);
-    restores::fail_all_of(state, name);
-    Ok(Response::Done)
 }
 
 pub(crate) fn set_active(state: &mut State, name: &DeploymentName, active: bool) -> Answer {
@@ -171,7 +184,11 @@ pub(crate) fn set_snapshot_interval(state: &mut State, name: &DeploymentName, se
 /// Stores the same data key, wrapped again. Each revision must follow the one before, so that one of two concurrent
 /// changes is refused.
 pub(crate) fn rewrap(state: &mut State, name: &DeploymentName, wrapped: &WrappedKey) -> Answer {
-    let Some(known) = &mut find(state, name)?.key else {
+    replace_key(find(state, name)?, name, wrapped)
+}
+
+pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wrapped: &WrappedKey) -> Answer {
+    let Some(known) = &mut deployment.key else {
         let message = format!("{name} is not encrypted");
         return Err(Response::refused(RefusalKind::Conflict, message));
     };

@@ -1,6 +1,6 @@
 //! Holds are placed and released.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{DeploymentName, limits};
 
@@ -11,10 +11,8 @@ use crate::state::State;
 use crate::text::shorten;
 
 pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> Answer {
-    let window_hours = deployments::find(state, name)?
-        .schedule
-        .retention
-        .point_in_time_window_hours;
+    deployments::find(state, name)?;
+    let window_hours = state.longest_window(name);
     let holds = &mut state.holds.entry(name.clone()).or_default().all;
     let reason = shorten(&wanted.reason, limits::FINDING_MAX_BYTES);
     let is_same = |hold: &&mut Hold| (hold.at, hold.cause) == (wanted.at, wanted.cause);
@@ -28,6 +26,30 @@ pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> 
         }
         return Ok(Response::Done);
     }
+    let hold = Hold {
+        window_hours,
+        reason,
+        released_ms: None,
+        ..wanted.clone()
+    };
+    add(holds, name, hold).map(|()| Response::Done)
+}
+
+/// Takes the release of a hold back. It gets a new number if its record has made room for another since.
+pub(super) fn reinstate(state: &mut State, name: &DeploymentName, hold: Hold) -> Result<(), Response> {
+    let holds = &mut state.holds.entry(name.clone()).or_default().all;
+    let Some(known) = holds
+        .values_mut()
+        .find(|known| (known.at, known.cause) == (hold.at, hold.cause))
+    else {
+        return add(holds, name, hold);
+    };
+    known.released_ms = None;
+    known.window_hours = known.window_hours.max(hold.window_hours);
+    Ok(())
+}
+
+fn add(holds: &mut BTreeMap<u64, Hold>, name: &DeploymentName, hold: Hold) -> Result<(), Response> {
     if holds.len() >= limits::HOLDS_KEPT {
         let released = holds.iter().find(|(_, hold)| !hold.is_active());
         let Some(number) = released.map(|(number, _)| *number) else {
@@ -40,14 +62,8 @@ pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> 
         holds.remove(&number);
     }
     let number = holds.keys().next_back().map_or(1, |last| last.saturating_add(1));
-    let hold = Hold {
-        window_hours,
-        reason,
-        released_ms: None,
-        ..wanted.clone()
-    };
     holds.insert(number, hold);
-    Ok(Response::Done)
+    Ok(())
 }
 
 pub(crate) fn release(state: &mut State, name: &DeploymentName, number: u64, released_ms: i64) -> Answer {
@@ -97,6 +113,7 @@ mod tests {
             snapshot_interval_s: 3600,
             created_ms: 0,
             key: None,
+            directory: None,
         };
         assert!(!apply(&mut state, &add).is_refused());
         state

@@ -120,9 +120,7 @@ pub(crate) fn record_damage(
     let mut damage = damage.clone();
     damage.detail = shorten(&damage.detail, limits::FINDING_MAX_BYTES);
     // Snapshots may have been removed since the check looked at them.
-    damage
-        .snapshots
-        .retain(|id| state.snapshots.contains_key(&(set.clone(), id.clone())));
+    damage.snapshots.retain(|id| is_stored(state, set, id));
     let known = &mut state.integrity.get_or_default(set).damage;
     let is_one_too_many = !known.contains_key(object) && known.len() + 1 >= limits::DAMAGE_KEPT_PER_SET;
     let object = if is_one_too_many { MORE_OBJECTS } else { object };
@@ -173,22 +171,28 @@ pub(crate) fn record_head_image(state: &mut State, set: &ReplicaSetId, id: &Snap
     }
 }
 
+fn is_stored(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> bool {
+    state.stored_snapshots(set).any(|(of, _)| of == id)
+}
+
+/// Forgets the damage of a snapshot that is gone. One in the trash may return, and keeps its damage.
+pub(super) fn forget_snapshot(state: &mut State, set: &ReplicaSetId, id: &SnapshotId) {
+    if !is_stored(state, set, id)
+        && let Some(known) = state.integrity.get_mut(set)
+    {
+        known
+            .damage
+            .values_mut()
+            .for_each(|damage| _ = damage.snapshots.remove(id));
+    }
+}
+
 /// Updates the known damage after other commands: a snapshot from a damaged head is damaged too, until a check finds
 /// otherwise; damage of a removed snapshot no longer matters.
 pub(crate) fn follow(state: &mut State, command: &Command) {
     match command {
         Command::CompleteSnapshot { set, id, .. } => record_head_image(state, set, id),
-        Command::DropSnapshot { set, id } | Command::ExpireSnapshot { set, id, .. }
-            if !state.snapshots.contains_key(&(set.clone(), id.clone())) =>
-        {
-            if let Some(known) = state.integrity.get_mut(set) {
-                known
-                    .damage
-                    .values_mut()
-                    .for_each(|damage| _ = damage.snapshots.remove(id));
-            }
-        }
-        Command::RemoveDeployment { name } => state.integrity.retain(|set, _| set.deployment() != name),
+        Command::DropSnapshot { set, id } | Command::ExpireSnapshot { set, id, .. } => forget_snapshot(state, set, id),
         Command::StartIncarnation { set, .. } => {
             if let Some(known) = state.integrity.get_mut(set) {
                 // The new incarnation has a head of its own, which is a new copy of the source.

@@ -24,14 +24,20 @@ mod retention;
 mod schedules;
 mod sharding;
 mod snapshots;
+mod trash;
 
 use crate::command::Command;
 use crate::records::response::{Answer, Response};
+use crate::records::trash::Requester;
 use crate::state::State;
 
 /// Carries out `command`. A refusal changes nothing.
 pub fn apply(state: &mut State, command: &Command) -> Response {
-    let answer = carry_out(state, command).unwrap_or_else(|refusal| refusal);
+    apply_by(state, command, None)
+}
+
+fn apply_by(state: &mut State, command: &Command, by: Option<&Requester>) -> Response {
+    let answer = trash::guarded(state, command, by).unwrap_or_else(|refusal| refusal);
     if !answer.is_refused() {
         integrity::follow(state, command);
         audit::follow(state, command);
@@ -47,8 +53,18 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             snapshot_interval_s,
             created_ms,
             key,
-        } => deployments::add(state, name, uri, *snapshot_interval_s, *created_ms, key.as_ref()),
+            directory,
+        } => deployments::add(
+            state,
+            name,
+            uri,
+            *snapshot_interval_s,
+            *created_ms,
+            key.as_ref(),
+            directory.as_ref(),
+        ),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
+        Command::Trash(command) => trash::carry_out(state, command),
         Command::SetDeploymentActive { name, active } => deployments::set_active(state, name, *active),
         Command::SetSnapshotInterval { name, seconds } => deployments::set_snapshot_interval(state, name, *seconds),
         Command::RegisterReplicaSet {

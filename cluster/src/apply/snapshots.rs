@@ -6,6 +6,8 @@ use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use crate::plan::retention_policy::{RetentionTags, stamp};
 use crate::queries::checkpoints::sharded_members;
+use crate::queries::holds::check_not_held;
+use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::records::retention::Retention;
@@ -137,6 +139,10 @@ pub(crate) fn not_found(set: &ReplicaSetId, id: &SnapshotId) -> Response {
 pub(crate) fn drop_snapshot(state: &mut State, set: &ReplicaSetId, id: &SnapshotId) -> Answer {
     if !state.snapshots.contains_key(&(set.clone(), id.clone())) {
         return Err(not_found(set, id));
+    }
+    // Older daemons would delete it, and all must reach the same state.
+    if state.level >= Level::THIRD {
+        check_not_held(state, set, id).map_err(|message| Response::refused(RefusalKind::Conflict, message))?;
     }
     checkpoints::remove_together(state, set, id);
     Ok(Response::Done)

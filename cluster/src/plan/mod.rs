@@ -10,3 +10,4 @@ pub mod retention;
 pub mod retention_policy;
 pub mod scrub;
 pub mod sharding;
+pub mod trash;

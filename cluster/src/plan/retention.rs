@@ -7,16 +7,20 @@
 //! A restore names the image with which it begins in the control state. It is refused there, and planned again, if that
 //! image or its oplog has expired since it was planned.
 
+use std::collections::BTreeMap;
+
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
 use super::retention_policy::{self, CompletedSnapshot, HeadAt, Reason, RetentionPlan};
 use crate::queries::{checkpoints, holds, sharding};
 use crate::records::deployments::Deployment;
-use crate::records::holds::Kept;
+use crate::records::holds::{Hold, Kept};
 use crate::records::replica_sets::{ImageRef, ReplicaSet};
 use crate::records::response::{RefusalKind, Response};
 use crate::records::restores::RestoreState;
+use crate::records::retention::Retention;
 use crate::records::snapshots::{REPAIR, Snapshot};
+use crate::records::trash::Item;
 use crate::state::State;
 
 /// The images with which running restores of the replica set begin, and the image that waits for other members of its
@@ -29,9 +33,12 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
 }
 
 /// The complete snapshots of a replica set, as the policy needs them.
-fn held(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
-    let complete = state.snapshots_of(set);
-    let complete = complete.filter_map(|((_, id), snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
+fn completed<'a>(
+    state: &State,
+    set: &ReplicaSetId,
+    snapshots: impl Iterator<Item = (&'a SnapshotId, &'a Snapshot)>,
+) -> Vec<CompletedSnapshot> {
+    let complete = snapshots.filter_map(|(id, snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
         .map(|(id, snapshot, image)| CompletedSnapshot {
             id: id.clone(),
@@ -45,6 +52,22 @@ fn held(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
             in_use: used(state, set).any(|used| (used.incarnation, &used.name) == (image.incarnation, &image.name)),
         })
         .collect()
+}
+
+/// The snapshots that a replica set would have without the deletions in the trash.
+fn before_deletions(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
+    let mut all: BTreeMap<_, _> = state
+        .stored_snapshots(set)
+        .map(|(id, snapshot)| (id, snapshot.clone()))
+        .collect();
+    for item in state.trashed_of(set.deployment()) {
+        if let Item::Expiry { id, keep, expires_ms } = item
+            && let Some(snapshot) = all.get_mut(id)
+        {
+            snapshot.extend(*keep, *expires_ms);
+        }
+    }
+    completed(state, set, all.iter().map(|(id, snapshot)| (*id, snapshot)))
 }
 
 /// The position of a head whose initial sync is complete, by its last recovery image. The head of a removed shard no
@@ -71,7 +94,28 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
     let holds: Vec<Kept> = holds::active(state, set.deployment())
         .map(|(_, hold)| hold.kept())
         .collect();
-    let mut plan = retention_policy::plan(retention, &held(state, set), &holds, record.incarnation, head, now_ms);
+    let listed = completed(
+        state,
+        set,
+        state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
+    );
+    let mut plan = retention_policy::plan(retention, &listed, &holds, record.incarnation, head, now_ms);
+    if state.trashed_of(set.deployment()).next().is_some() {
+        let retention = Retention {
+            point_in_time_window_hours: state.longest_window(set.deployment()),
+            ..*retention
+        };
+        let holds: Vec<Kept> = state.binding_holds(set.deployment()).map(Hold::kept).collect();
+        let all = before_deletions(state, set);
+        plan.keep_for_trash(&retention_policy::plan(
+            &retention,
+            &all,
+            &holds,
+            record.incarnation,
+            head,
+            now_ms,
+        ));
+    }
     let restores = used(state, set).filter(|image| image.incarnation == record.incarnation);
     if let Some(read_from) = restores.map(|image| image.replay_from.min(image.at)).min() {
         plan.oplog_needed_from = plan.oplog_needed_from.map(|from| from.min(read_from));
@@ -90,7 +134,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     else {
         return false;
     };
-    let window_ms = i64::from(deployment.schedule.retention.point_in_time_window_hours) * 3_600_000;
+    let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
     let today_ms = retention_policy::today_ms(head_of(state, set, record, deployment), now_ms);
     let of_present = |snapshot: &Snapshot| {
         let image = snapshot.image.as_ref();
@@ -98,9 +142,9 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     };
     let has_snapshot = state.snapshots_of(set).any(|(_, snapshot)| of_present(snapshot));
     // A hold on an instant of this incarnation needs its oplog.
-    let is_held = holds::active(state, set.deployment()).any(|(_, hold)| {
+    let is_held = state.binding_holds(set.deployment()).any(|hold| {
         let kept = hold.kept();
-        let mut images = state.snapshots_of(set);
+        let mut images = state.stored_snapshots(set);
         i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms
             && images.any(|(_, snapshot)| {
                 let image = snapshot.image.as_ref();
@@ -200,6 +244,7 @@ impl Reason {
             Reason::LastGood => "it is the last good one",
             Reason::InUse => "a restore reads it",
             Reason::Hold => "a hold keeps it",
+            Reason::Trash => "an entry of the trash keeps it",
             Reason::Repair => "the instants after a repair begin at it",
         }
     }

@@ -86,12 +86,14 @@ pub enum Reason {
     Hold,
     /// Restores to the instants after a repair within the point-in-time window begin with it.
     Repair,
+    /// It would stay but for a deletion that waits in the trash.
+    Trash,
 }
 
 /// What happens to the snapshots and the oplog of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionPlan {
-    /// Snapshots that stay, each with all reasons; in the order given.
+    /// Snapshots that stay, each with all reasons.
     pub kept: Vec<(SnapshotId, BTreeSet<Reason>)>,
     /// Snapshots to be removed.
     pub dropped: Vec<SnapshotId>,
@@ -100,6 +102,30 @@ pub struct RetentionPlan {
     /// Oplog of the present incarnation that is not needed although earlier oplog is: it lies between what a hold keeps
     /// and what the point-in-time window needs. Each stretch begins after its first position and ends with its second.
     pub oplog_unneeded: Vec<(Optime, Optime)>,
+}
+
+impl RetentionPlan {
+    /// Also keeps what `other` keeps, which is the plan without the deletions in the trash.
+    pub(crate) fn keep_for_trash(&mut self, other: &RetentionPlan) {
+        let staying = self.dropped.extract_if(.., |id| !other.dropped.contains(id));
+        self.kept
+            .extend(staying.map(|id| (id, BTreeSet::from([Reason::Trash]))));
+        let both = self.oplog_needed().zip(other.oplog_needed());
+        self.need_oplog(both.map(|(own, others)| [own, others].concat()).unwrap_or_default());
+    }
+
+    /// The stretches of oplog that are needed; `None` if all is.
+    fn oplog_needed(&self) -> Option<Vec<(Optime, Optime)>> {
+        let (ends, begins): (Vec<_>, Vec<_>) = self.oplog_unneeded.iter().copied().unzip();
+        let begins = [self.oplog_needed_from?].into_iter().chain(begins);
+        Some(begins.zip(ends.into_iter().chain([Optime::LAST])).collect())
+    }
+
+    fn need_oplog(&mut self, mut needed: Vec<(Optime, Optime)>) {
+        needed.sort_unstable();
+        self.oplog_needed_from = needed.first().map(|(from, _)| *from);
+        self.oplog_unneeded = between(&needed);
+    }
 }
 
 /// The UTC date of an instant.
@@ -245,10 +271,7 @@ pub fn plan(
             Some((base.replay_from, Optime::new(Ts::new(last_second, u32::MAX), i64::MAX)))
         });
         let window = (base.replay_from.min(head.replay_from), Optime::LAST);
-        let mut needed: Vec<(Optime, Optime)> = held.chain([window]).collect();
-        needed.sort_unstable();
-        plan.oplog_needed_from = needed.first().map(|(from, _)| *from);
-        plan.oplog_unneeded = between(&needed);
+        plan.need_oplog(held.chain([window]).collect());
     }
     plan
 }

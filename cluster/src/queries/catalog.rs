@@ -3,15 +3,20 @@
 //! It is kept in the backing store (`crates/store/src/catalog.rs`), so that the store alone suffices. It leaves out nodes,
 //! keys, leases, alerts, restores, checks and the audit log, which belong to the lost daemons; the secrets of
 //! connection strings; and the owners of replica sets.
+//!
+//! A catalog names each deployment by its directory, as the objects of the store do: several deployments in the trash may have
+//! had one name.
 
-use headwater_model::{Epoch, ReplicaSetId, redact};
+use std::collections::BTreeMap;
+
+use headwater_model::{DeploymentName, Epoch, ReplicaSetId, redact};
 use serde::{Deserialize, Serialize};
 
 use crate::records::catalog::CatalogEntry;
-use crate::records::deployments::Deployment;
 use crate::records::grooms::Grooming;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ReplicaSet;
+use crate::records::trash::{Deletions, Item, TrashEntry};
 use crate::state::State;
 
 /// Condemned packs in one piece, which must fit into a command.
@@ -28,7 +33,7 @@ pub struct Catalog {
     pub last_epoch: Epoch,
     /// The highest number ever given to a restore.
     pub last_restore: u64,
-    /// Everything but [`CatalogEntry::Begin`] and [`CatalogEntry::End`], in the order in which a recovery can add it.
+    /// Everything but [`CatalogEntry::Begin`] and [`CatalogEntry::End`]; see [`Directories::arrange`].
     pub pieces: Vec<CatalogEntry>,
 }
 
@@ -46,99 +51,25 @@ pub enum Change {
 impl Catalog {
     /// The catalog of a state.
     pub fn of(state: &State) -> Catalog {
-        let deployments = state
-            .deployments
-            .iter()
-            .map(|(name, deployment)| CatalogEntry::Deployment {
+        let mut pieces: Vec<_> = listed(state).map(|piece| by_directory(state, piece)).collect();
+        pieces.extend(state.deployments.iter().filter_map(|(name, deployment)| {
+            Some(CatalogEntry::Named {
+                directory: deployment.directory.clone()?,
                 name: name.clone(),
-                deployment: Deployment {
-                    uri: redact::for_storage(&deployment.uri),
-                    ..deployment.clone()
-                },
-            });
-        let sets = state.replica_sets.iter().map(|(set, record)| CatalogEntry::ReplicaSet {
-            set: set.clone(),
-            record: ReplicaSet {
-                members: Vec::new(),
-                epoch: Epoch::default(),
-                node: NodeId::default(),
-                problem: None,
-                ..record.clone()
-            },
-        });
-        let snapshots = state
-            .snapshots
-            .iter()
-            .map(|((set, id), snapshot)| CatalogEntry::Snapshot {
-                set: set.clone(),
-                id: id.clone(),
-                snapshot: snapshot.clone(),
-            });
-        let retired = state.retired.iter().map(|(set, incarnation)| CatalogEntry::Retired {
-            set: set.clone(),
-            incarnation: *incarnation,
-        });
-        let starts = state
-            .oplog_starts
-            .iter()
-            .map(|((set, incarnation), at)| CatalogEntry::OplogStart {
-                set: set.clone(),
-                incarnation: *incarnation,
-                at: *at,
-            });
-        let gaps = state.oplog_gaps.iter().flat_map(|((set, incarnation), gaps)| {
-            gaps.iter().map(|(after, until)| CatalogEntry::OplogGap {
-                set: set.clone(),
-                incarnation: *incarnation,
-                after: *after,
-                until: *until,
             })
-        });
-        let holds = state.holds.iter().flat_map(|(name, holds)| {
-            let all = holds.all.iter().map(|(number, hold)| CatalogEntry::Hold {
-                name: name.clone(),
-                number: *number,
-                hold: hold.clone(),
-            });
-            let purges = Some(&holds.purges).filter(|patterns| !patterns.is_empty());
-            all.chain(purges.map(|patterns| CatalogEntry::Purges {
-                name: name.clone(),
-                patterns: patterns.clone(),
-            }))
-        });
-        let condemned = state.grooms.iter().flat_map(|(set, grooming)| condemned(set, grooming));
-        let damage = state.integrity.iter().flat_map(|(set, integrity)| {
-            integrity
-                .damage
-                .iter()
-                .map(move |(object, damage)| CatalogEntry::Damage {
-                    set: set.clone(),
-                    object: object.clone(),
-                    damage: damage.clone(),
-                })
-        });
-        let repairs = state.integrity.iter().flat_map(|(set, integrity)| {
-            integrity.repairs.iter().map(|repair| CatalogEntry::Repair {
-                set: set.clone(),
-                repair: repair.clone(),
-            })
-        });
+        }));
+        pieces.extend(of_trash(state));
+        for piece in &mut pieces {
+            if let CatalogEntry::Deployment { deployment, .. } = piece {
+                deployment.uri = redact::for_storage(&deployment.uri);
+            }
+        }
         Catalog {
             cluster: state.cluster.clone(),
             recoveries: state.recoveries,
             last_epoch: state.last_epoch,
             last_restore: state.last_restore,
-            pieces: deployments
-                .chain(sets)
-                .chain(snapshots)
-                .chain(retired)
-                .chain(starts)
-                .chain(gaps)
-                .chain(holds)
-                .chain(condemned)
-                .chain(damage)
-                .chain(repairs)
-                .collect(),
+            pieces,
         }
     }
 
@@ -154,6 +85,215 @@ impl Catalog {
             true => Change::RecoveryImages,
             false => Change::Much,
         }
+    }
+}
+
+/// The pieces of the deployments that are not in the trash, by their names and with their secrets.
+fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
+    let deployments = state
+        .deployments
+        .iter()
+        .map(|(name, deployment)| CatalogEntry::Deployment {
+            name: name.clone(),
+            deployment: deployment.clone(),
+        });
+    let sets = state.replica_sets.iter().map(|(set, record)| CatalogEntry::ReplicaSet {
+        set: set.clone(),
+        record: ReplicaSet {
+            members: Vec::new(),
+            epoch: Epoch::default(),
+            node: NodeId::default(),
+            problem: None,
+            ..record.clone()
+        },
+    });
+    let snapshots = state
+        .snapshots
+        .iter()
+        .map(|((set, id), snapshot)| CatalogEntry::Snapshot {
+            set: set.clone(),
+            id: id.clone(),
+            snapshot: snapshot.clone(),
+        });
+    let retired = state.retired.iter().map(|(set, incarnation)| CatalogEntry::Retired {
+        set: set.clone(),
+        incarnation: *incarnation,
+    });
+    let starts = state
+        .oplog_starts
+        .iter()
+        .map(|((set, incarnation), at)| CatalogEntry::OplogStart {
+            set: set.clone(),
+            incarnation: *incarnation,
+            at: *at,
+        });
+    let gaps = state.oplog_gaps.iter().flat_map(|((set, incarnation), gaps)| {
+        gaps.iter().map(|(after, until)| CatalogEntry::OplogGap {
+            set: set.clone(),
+            incarnation: *incarnation,
+            after: *after,
+            until: *until,
+        })
+    });
+    let holds = state.holds.iter().flat_map(|(name, holds)| {
+        let all = holds.all.iter().map(|(number, hold)| CatalogEntry::Hold {
+            name: name.clone(),
+            number: *number,
+            hold: hold.clone(),
+        });
+        let purges = Some(&holds.purges).filter(|patterns| !patterns.is_empty());
+        all.chain(purges.map(|patterns| CatalogEntry::Purges {
+            name: name.clone(),
+            patterns: patterns.clone(),
+        }))
+    });
+    let condemned = state.grooms.iter().flat_map(|(set, grooming)| condemned(set, grooming));
+    let damage = state.integrity.iter().flat_map(|(set, integrity)| {
+        integrity
+            .damage
+            .iter()
+            .map(move |(object, damage)| CatalogEntry::Damage {
+                set: set.clone(),
+                object: object.clone(),
+                damage: damage.clone(),
+            })
+    });
+    let repairs = state.integrity.iter().flat_map(|(set, integrity)| {
+        integrity.repairs.iter().map(|repair| CatalogEntry::Repair {
+            set: set.clone(),
+            repair: repair.clone(),
+        })
+    });
+    deployments
+        .chain(sets)
+        .chain(snapshots)
+        .chain(retired)
+        .chain(starts)
+        .chain(gaps)
+        .chain(holds)
+        .chain(condemned)
+        .chain(damage)
+        .chain(repairs)
+}
+
+fn by_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
+    match piece
+        .deployment()
+        .and_then(|name| state.deployments.get(name)?.directory.as_ref())
+    {
+        Some(directory) => piece.renamed(directory),
+        None => piece,
+    }
+}
+
+/// What the trash keeps of a deployment.
+pub fn pieces_of(state: &State, name: &DeploymentName) -> Vec<CatalogEntry> {
+    let own = listed(state).filter(|piece| match piece {
+        CatalogEntry::Retired { .. } => false,
+        CatalogEntry::Snapshot { snapshot, .. } if snapshot.image.is_none() => false,
+        _ => piece.deployment() == Some(name),
+    });
+    own.map(|piece| by_directory(state, piece)).collect()
+}
+
+/// The pieces of the trash. They have their whole delay, so that the catalog does not change as time passes.
+fn of_trash(state: &State) -> Vec<CatalogEntry> {
+    let mut pieces = Vec::new();
+    for (id, entry) in &state.trash {
+        pieces.extend_from_slice(entry.item.pieces());
+        let items = match &entry.item {
+            Item::Deployment(_) => vec![Item::Deployment(Vec::new())],
+            Item::Snapshot { id, members } => {
+                let one = |member| Item::Snapshot {
+                    id: id.clone(),
+                    members: [member].into(),
+                };
+                members.clone().into_iter().map(one).collect()
+            }
+            item => vec![item.clone()],
+        };
+        pieces.extend(items.into_iter().map(|item| CatalogEntry::Trash {
+            id: *id,
+            entry: TrashEntry {
+                directory: entry.directory.clone(),
+                name: entry.name.clone(),
+                by: entry.by.clone(),
+                delay_ms: entry.delay_ms,
+                left_ms: entry.delay_ms,
+                item,
+            },
+        }));
+    }
+    let Deletions {
+        delay_s,
+        last_id,
+        erasing,
+        ..
+    } = state.deletions.clone();
+    pieces.extend((delay_s.is_some() || last_id > 0).then_some(CatalogEntry::Deletions { delay_s, last_id }));
+    pieces.extend(
+        erasing
+            .into_iter()
+            .map(|(directory, remains)| CatalogEntry::Erasing { directory, remains }),
+    );
+    pieces
+}
+
+/// What users know of the directories of a catalog.
+#[derive(Clone, Debug, Default)]
+pub struct Directories {
+    names: BTreeMap<DeploymentName, DeploymentName>,
+    trashed: BTreeMap<DeploymentName, (u64, DeploymentName)>,
+}
+
+impl Directories {
+    /// Reads them from pieces.
+    pub fn of(pieces: &[CatalogEntry]) -> Directories {
+        let mut all = Directories::default();
+        for piece in pieces {
+            match piece {
+                CatalogEntry::Named { directory, name } => _ = all.names.insert(directory.clone(), name.clone()),
+                CatalogEntry::Trash { id, entry } if matches!(entry.item, Item::Deployment(_)) => {
+                    all.trashed.insert(entry.directory.clone(), (*id, entry.name.clone()));
+                }
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// The name of the deployment in a directory.
+    pub fn name<'a>(&'a self, directory: &'a DeploymentName) -> &'a DeploymentName {
+        let trashed = self.trashed.get(directory).map(|(_, name)| name);
+        trashed.or(self.names.get(directory)).unwrap_or(directory)
+    }
+
+    /// The directory of the deployment that has this name now.
+    pub fn directory<'a>(&'a self, name: &'a DeploymentName) -> &'a DeploymentName {
+        self.names
+            .iter()
+            .find(|(_, of)| *of == name)
+            .map_or(name, |(directory, _)| directory)
+    }
+
+    /// The id under which the trash has the deployment of a directory.
+    pub fn in_trash(&self, directory: &DeploymentName) -> Option<u64> {
+        self.trashed.get(directory).map(|(id, _)| *id)
+    }
+
+    /// Turns the pieces of a catalog into those that a new cluster takes. The deployments of the trash come first, and are
+    /// moved there by their entries. That frees their names for the others.
+    pub fn arrange(&self, pieces: impl IntoIterator<Item = CatalogEntry>) -> Vec<CatalogEntry> {
+        let (mut trashed, mut entries, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for piece in pieces {
+            match (&piece, piece.deployment().cloned()) {
+                (CatalogEntry::Trash { .. }, _) => entries.push(piece),
+                (_, Some(directory)) if self.trashed.contains_key(&directory) => trashed.push(piece),
+                (_, Some(directory)) => others.push(piece.renamed(self.name(&directory))),
+                (_, None) => others.push(piece),
+            }
+        }
+        trashed.into_iter().chain(entries).chain(others).collect()
     }
 }
 

@@ -1,6 +1,6 @@
-//! Finds a deployment, or refuses the command that names an unknown one.
+//! Finds a deployment, and its directory in the store.
 
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, ReplicaSetId};
 
 use crate::records::deployments::Deployment;
 use crate::records::response::{RefusalKind, Response};
@@ -12,4 +12,27 @@ pub(crate) fn find<'a>(state: &'a mut State, name: &DeploymentName) -> Result<&'
         .deployments
         .get_mut(name)
         .ok_or_else(|| Response::refused(RefusalKind::NotFound, message()))
+}
+
+impl State {
+    /// The name under which the store has a deployment; `None` if there is no such deployment.
+    pub fn directory_of<'a>(&'a self, name: &'a DeploymentName) -> Option<&'a DeploymentName> {
+        Some(self.deployments.get(name)?.directory.as_ref().unwrap_or(name))
+    }
+
+    /// The deployment that has this directory, unless it is in the trash.
+    pub fn deployment_in(&self, directory: &DeploymentName) -> Option<&DeploymentName> {
+        let mut all = self.deployments.iter();
+        let found = all.find(|(name, known)| known.directory.as_ref().unwrap_or(name) == directory);
+        found.map(|(name, _)| name)
+    }
+
+    /// Whether a deployment has or had this directory. None is used twice, since a daemon that was cut off may still be
+    /// deleting there.
+    pub fn is_directory_taken(&self, directory: &DeploymentName) -> bool {
+        self.deployment_in(directory).is_some()
+            || self.trash.values().any(|entry| entry.directory == *directory)
+            || self.deletions.erasing.contains_key(directory)
+            || self.retired.range(ReplicaSetId::all_of(directory)).next().is_some()
+    }
 }

@@ -1,7 +1,8 @@
 //! The holds that are active.
 
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
 
+use super::checkpoints::sharded_members;
 use crate::records::holds::Hold;
 use crate::state::State;
 
@@ -11,4 +12,16 @@ pub fn active<'a>(state: &'a State, name: &DeploymentName) -> impl Iterator<Item
     holds
         .filter(|(_, hold)| hold.is_active())
         .map(|(number, hold)| (*number, hold))
+}
+
+/// Fails with a text for users if a hold keeps the snapshot, or that of another member of its checkpoint.
+pub fn check_not_held(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Result<(), String> {
+    let (name, members) = (set.deployment(), sharded_members(state, set, id));
+    let snapshots = || members.iter().filter_map(|key| state.snapshots.get(key));
+    match active(state, name).find(|(_, hold)| snapshots().any(|snapshot| hold.keeps(snapshot))) {
+        None => Ok(()),
+        Some((number, _)) => Err(format!(
+            "hold {number} keeps snapshot {id} of {name}: it can be deleted after `headwater hold release {name} {number}`"
+        )),
+    }
 }

@@ -28,7 +28,7 @@ impl State {
         let Some(record) = self.replica_sets.get(set) else {
             return false;
         };
-        let own = self.snapshots_of(set);
+        let own = self.stored_snapshots(set);
         let own = own.filter(|(_, snapshot)| snapshot.incarnation == record.incarnation);
         let images = own.filter_map(|(_, snapshot)| snapshot.image.as_ref());
         let waiting = super::checkpoints::images(self, set);

@@ -9,3 +9,4 @@ pub mod integrity;
 mod ranges;
 pub mod restores;
 pub mod sharding;
+pub mod trash;

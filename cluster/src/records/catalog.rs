@@ -10,6 +10,7 @@ use super::holds::Hold;
 use super::integrity::{Damage, Repair};
 use super::replica_sets::ReplicaSet;
 use super::snapshots::Snapshot;
+use super::trash::{Remains, TrashEntry};
 
 /// A piece of a catalog. The command [`crate::Command::Recover`] adds it to a new cluster. It is stored as JSON: the
 /// name of a field never changes its meaning.
@@ -118,4 +119,79 @@ pub enum CatalogEntry {
         /// The repair.
         repair: Repair,
     },
+    /// The name of a deployment that is not that of its directory.
+    Named {
+        /// The directory, by which all other pieces name the deployment.
+        directory: DeploymentName,
+        /// The name that users know.
+        name: DeploymentName,
+    },
+    /// An entry of the trash. So that each piece fits into a command, a deployment's own pieces stand beside its entry, and
+    /// a snapshot has one piece for each member.
+    Trash {
+        /// Its id.
+        id: u64,
+        /// The entry.
+        entry: TrashEntry,
+    },
+    /// How long deletions wait.
+    Deletions {
+        /// The delay in seconds.
+        delay_s: Option<u64>,
+        /// The highest id ever given to an entry of the trash.
+        last_id: u64,
+    },
+    /// A purged deployment whose objects are still to be deleted.
+    Erasing {
+        /// Its directory.
+        directory: DeploymentName,
+        /// What to delete.
+        remains: Remains,
+    },
+}
+
+impl CatalogEntry {
+    /// The deployment with whose data key the piece is sealed. `None` for pieces that are read without a key.
+    pub fn deployment(&self) -> Option<&DeploymentName> {
+        match self {
+            Self::Begin { .. } | Self::End | Self::Named { .. } | Self::Deletions { .. } | Self::Erasing { .. } => None,
+            Self::Deployment { name, .. } | Self::Hold { name, .. } | Self::Purges { name, .. } => Some(name),
+            Self::Trash { entry, .. } => Some(&entry.directory),
+            Self::ReplicaSet { set, .. }
+            | Self::Snapshot { set, .. }
+            | Self::Retired { set, .. }
+            | Self::OplogStart { set, .. }
+            | Self::OplogGap { set, .. }
+            | Self::Condemned { set, .. }
+            | Self::Repair { set, .. }
+            | Self::Damage { set, .. } => Some(set.deployment()),
+        }
+    }
+
+    /// The same piece of a deployment that has another name, and the same directory.
+    pub(crate) fn renamed(mut self, to: &DeploymentName) -> CatalogEntry {
+        match &mut self {
+            Self::Deployment { name, deployment } => {
+                let former = std::mem::replace(name, to.clone());
+                let directory = deployment.directory.take().unwrap_or(former);
+                deployment.directory = (directory != *to).then_some(directory);
+            }
+            Self::Hold { name, .. } | Self::Purges { name, .. } => name.clone_from(to),
+            Self::ReplicaSet { set, .. }
+            | Self::Snapshot { set, .. }
+            | Self::OplogStart { set, .. }
+            | Self::OplogGap { set, .. }
+            | Self::Condemned { set, .. }
+            | Self::Repair { set, .. }
+            | Self::Damage { set, .. } => *set = set.within(to),
+            Self::Begin { .. }
+            | Self::End
+            | Self::Retired { .. }
+            | Self::Named { .. }
+            | Self::Trash { .. }
+            | Self::Deletions { .. }
+            | Self::Erasing { .. } => {}
+        }
+        self
+    }
 }

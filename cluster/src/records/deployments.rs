@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::WrappedKey;
+use headwater_model::{DeploymentName, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use super::balancer::Balancer;
@@ -31,4 +31,8 @@ pub struct Deployment {
     /// data.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stored_as: BTreeMap<String, String>,
+    /// The name under which the store has its objects and its data key, if that is not its own: an earlier deployment had
+    /// its name, or it left the trash under a new one. Since level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<DeploymentName>,
 }

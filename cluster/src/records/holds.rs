@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::Ts;
 use serde::{Deserialize, Serialize};
 
+use super::snapshots::Snapshot;
+
 /// Why a hold was placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HoldCause {
@@ -71,6 +73,14 @@ impl Hold {
     /// Whether it still keeps anything: it has not been released.
     pub fn is_active(&self) -> bool {
         self.released_ms.is_none()
+    }
+
+    /// Whether it keeps a snapshot. Like retention, it counts whole seconds.
+    pub fn keeps(&self, snapshot: &Snapshot) -> bool {
+        snapshot
+            .image
+            .as_ref()
+            .is_some_and(|image| image.at.ts.seconds() <= self.at.seconds())
     }
 
     /// The period that it keeps.

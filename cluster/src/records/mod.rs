@@ -24,3 +24,4 @@ pub mod schedules;
 pub mod sharding;
 pub mod snapshots;
 pub mod timetable;
+pub mod trash;

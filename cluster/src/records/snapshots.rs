@@ -61,6 +61,12 @@ impl Snapshot {
         }
     }
 
+    /// Keeps it at least as long as these values would.
+    pub(crate) fn extend(&mut self, keep: bool, expires_ms: Option<i64>) {
+        self.keep |= keep;
+        self.expires_ms = self.expires_ms.zip(expires_ms).map(|(own, other)| own.max(other));
+    }
+
     /// Whether it belongs to the schedule. Other snapshots get the base tier only.
     pub(crate) fn is_scheduled(&self) -> bool {
         self.reason != DEMAND && self.reason != REPAIR

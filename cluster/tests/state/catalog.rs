@@ -1,6 +1,6 @@
 //! The catalog has what a recovery needs, and nothing that must not be in a store.
 
-use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
+use headwater_cluster::catalog::{Catalog, CatalogEntry, Change, Directories};
 use headwater_cluster::{Command, NodeId, Response, State, apply, codec};
 use headwater_model::{Epoch, limits};
 
@@ -19,10 +19,10 @@ fn first() -> CatalogEntry {
 }
 
 /// A new cluster to which a catalog was added.
-fn recovered(catalog: &Catalog) -> State {
+pub fn recovered(catalog: &Catalog) -> State {
     let mut state = State::default();
     done(&mut state, &begin());
-    let pieces = catalog.pieces.iter().cloned();
+    let pieces = Directories::of(&catalog.pieces).arrange(catalog.pieces.clone());
     for piece in std::iter::once(first()).chain(pieces).chain([CatalogEntry::End]) {
         let command = recover(piece);
         let bytes = codec::encode(&command).unwrap().len();
@@ -71,6 +71,7 @@ fn a_password_is_not_in_the_catalog_and_is_given_again() {
         snapshot_interval_s: 3600,
         created_ms: 1,
         key: None,
+        directory: None,
     };
     let (uri, other) = (
         "mongodb://backup:secret@db:27017/?replicaSet=rs0",

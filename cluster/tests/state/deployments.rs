@@ -25,6 +25,7 @@ fn adding_a_deployment_again_is_harmless_and_another_one_of_its_name_is_refused(
         snapshot_interval_s,
         created_ms: 5,
         key: key.clone(),
+        directory: None,
     };
     assert_eq!(apply(&mut state, &later), Response::Done);
     assert_eq!(
@@ -38,6 +39,7 @@ fn adding_a_deployment_again_is_harmless_and_another_one_of_its_name_is_refused(
         snapshot_interval_s,
         created_ms: 5,
         key,
+        directory: None,
     };
     assert_eq!(apply(&mut state, &other).refusal(), Some(RefusalKind::Conflict));
 }

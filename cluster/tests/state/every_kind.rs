@@ -209,6 +209,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             epoch: Epoch(1),
             stop: Some((at(9_001), "an unknown entry".to_owned())),
         },
+        crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
             nodes: [NodeId(1)].into(),
@@ -288,10 +289,11 @@ fn name(command: &Command) -> &'static str {
         Command::PublishRepair { .. } => NAMES[64],
         Command::RecordMembers { .. } => NAMES[65],
         Command::SetHeadStop { .. } => NAMES[66],
+        Command::Trash(_) => NAMES[67],
     }
 }
 
-pub const NAMES: [&str; 67] = [
+pub const NAMES: [&str; 68] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -359,4 +361,5 @@ pub const NAMES: [&str; 67] = [
     "PublishRepair",
     "RecordMembers",
     "SetHeadStop",
+    "Trash",
 ];

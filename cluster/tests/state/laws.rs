@@ -174,7 +174,7 @@ fn hold(before: &State, after: &State, seed: u64) {
     }
 }
 
-fn any(rng: &mut StdRng) -> Command {
+pub fn any(rng: &mut StdRng) -> Command {
     let name = DeploymentName::new(["shop", "blog"][rng.gen_range(0..2)]).unwrap();
     let set = ReplicaSetId::new(name.clone(), ["rs0", "rs1"][rng.gen_range(0..2)]).unwrap();
     let (incarnation, epoch) = (Incarnation(rng.gen_range(1..4)), Epoch(rng.gen_range(1..6)));
@@ -200,6 +200,7 @@ fn any(rng: &mut StdRng) -> Command {
             snapshot_interval_s: rng.gen_range(59..62),
             created_ms: 1,
             key: rng.gen_bool(0.5).then(|| samples::wrapped(1)),
+            directory: None,
         },
         // Rarely, because little is left to test after a removal.
         1 if rng.gen_bool(0.1) => Command::RemoveDeployment { name },

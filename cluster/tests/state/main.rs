@@ -22,3 +22,4 @@ mod restores;
 mod retention;
 mod samples;
 mod snapshots;
+mod trash;

@@ -28,6 +28,7 @@ fn owning(counts: [usize; 3]) -> State {
                 snapshot_interval_s: 60,
                 created_ms: 1,
                 key: None,
+                directory: None,
             };
             done(&mut state, &add);
             let register = Command::RegisterReplicaSet {

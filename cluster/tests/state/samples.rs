@@ -49,6 +49,7 @@ pub fn add() -> Command {
         snapshot_interval_s: 21600,
         created_ms: 1_795_343_068_000,
         key: Some(wrapped(1)),
+        directory: None,
     }
 }
 

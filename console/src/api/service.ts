@@ -1,6 +1,6 @@
 // Requests about the whole service.
 
-import type { Acknowledge, AddDeployment, CreateKey, Page } from "../../generated/api";
+import type { Acknowledge, AddDeployment, CreateKey, Page, TrashRestore } from "../../generated/api";
 import { answerOf, client } from "./client";
 
 const { GET, POST, DELETE } = client;
@@ -20,6 +20,9 @@ export const service = {
   alerts: () => answerOf(GET("/api/v1/alerts")),
   acknowledge: (body: Acknowledge) => POST("/api/v1/alerts/ack", { body }),
   testChannels: () => answerOf(POST("/api/v1/alerts/test")),
+
+  trash: () => answerOf(GET("/api/v1/trash")),
+  takeBack: (id: number, body: TrashRestore) => POST("/api/v1/trash/{id}/restore", { ...numbered(id), body }),
 
   cluster: () => answerOf(GET("/api/v1/cluster")),
   actors: () => answerOf(GET("/api/v1/cluster/actors")),

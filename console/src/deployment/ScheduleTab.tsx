@@ -134,7 +134,8 @@ function Consequences({
   return (
     <>
       <Notice tone="warning">
-        {shrinks && `The window shrinks to ${counted(hours, "hour")}. Older oplog will be deleted permanently.`}
+        {shrinks &&
+          `The window shrinks to ${counted(hours, "hour")}. Older oplog will be deleted once this change has left the trash.`}
       </Notice>
       <Notice tone="warning">
         {going.length > 0 && `These snapshots will be deleted: ${going.map(({ id }) => id).join(", ")}.`}

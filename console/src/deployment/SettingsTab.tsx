@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import type { Rewrapped, SourceChanged } from "../../generated/api";
 import { counted } from "../model/format";
+import { DeletionOutlook } from "../pages/TrashPage";
 import { useDeployment } from "../state/deployment";
 import { useLoad } from "../state/requests";
 import { may } from "../state/session";
@@ -111,7 +112,8 @@ function Lifecycle() {
       danger
       onSubmit={() => api.remove().then(() => location.assign("#/"))}
     >
-      <p>{name} and every snapshot of it will be removed permanently.</p>
+      <p>{name} and every snapshot of it will be removed.</p>
+      <DeletionOutlook />
       <RemovalLosses />
       <TypeToConfirm text={name} />
     </DialogButton>

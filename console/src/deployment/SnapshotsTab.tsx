@@ -3,6 +3,7 @@ import type { SnapshotView, Timeline } from "../../generated/api";
 import { formatBytes, formatTime, formatZoned, toMs } from "../model/format";
 import { parseTime } from "../model/instant";
 import { isLastSound } from "../model/losses";
+import { DeletionOutlook } from "../pages/TrashPage";
 import { useDeployment } from "../state/deployment";
 import { timeZone } from "../state/preferences";
 import { usePoll } from "../state/requests";
@@ -13,7 +14,7 @@ import type { FormValues } from "../ui/Form";
 import { Choice, Field, TypeToConfirm } from "../ui/fields";
 import { Card } from "../ui/layout";
 import { Table } from "../ui/lists";
-import { Badge, Loaded } from "../ui/status";
+import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, Time } from "../ui/text";
 import { Calendar, dayOf } from "./Calendar";
 import { Losses } from "./Losses";
@@ -22,7 +23,6 @@ const REASONS: Record<string, string> = { schedule: "scheduled", demand: "on dem
 
 /** These reasons only keep a snapshot from expiring: the daemon still deletes it on request. */
 const PROTECTIONS: Record<string, string> = {
-  "a hold keeps it": "Delete it although a hold keeps it",
   "a restore reads it": "Delete it although a restore reads it",
   "marked to be kept": "Delete it although it is marked to be kept",
 };
@@ -142,8 +142,13 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
         onSubmit={(values) => api.deleteSnapshot(id, values.checked("force"))}
       >
         <p>
-          Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted permanently.
+          Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted.
         </p>
+        <Notice tone="bad">
+          {kept_because.includes("a hold keeps it") &&
+            "A hold keeps it, so the deletion will be rejected. Release the hold first."}
+        </Notice>
+        <DeletionOutlook />
         <Losses timeline={timeline} going={[id]} />
         {kept_because.map(
           (reason) => PROTECTIONS[reason] && <Choice key={reason} required label={PROTECTIONS[reason]} />,

@@ -10,6 +10,7 @@ export async function stageMistake({ servers, collection, add, stored }: Shop, p
   const before = await stored();
   const events = [
     () => servers.call("POST", "deployments/staging/stop"),
+    () => servers.call("POST", "deployments/billing/schedule", { point_in_time_window_hours: 12 }),
     () => collection("carts").insertMany(sampleOrders(310)),
     () => servers.call("POST", "deployments/shop/holds", { at: "latest", reason: "Before the migration" }),
     () => collection("orders").updateMany({ customer: 0 }, { $set: { status: "refunded" } }),
@@ -71,7 +72,7 @@ export async function tour(
   await stop("snapshot-deletion", () => user.press("Delete"));
   await stop("calendar", press("Close"), press("Calendar"));
   for (const name of ["schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
-  for (const name of ["restores", "alerts", "agents", "stores", "keys", "audit"])
+  for (const name of ["restores", "alerts", "trash", "agents", "stores", "keys", "audit"])
     await stop(name, () => user.open(name));
   await stop(
     "cluster",

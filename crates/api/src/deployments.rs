@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::source_guard;
-use headwater_backup::base::submit::submit;
-use headwater_cluster::{Command, Deployment};
-use headwater_model::{DeploymentName, redact};
+use headwater_backup::base::submit::{submit, submit_by};
+use headwater_backup::node::trash::Eraser;
+use headwater_cluster::catalog::pieces_of;
+use headwater_cluster::trash::Remains;
+use headwater_cluster::{Command, Deployment, Level, State, holds};
+use headwater_model::{DeploymentName, KeyName, limits, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_store::sealed::record;
+use headwater_store::objects::tidied;
 
 use crate::router::Router;
 use crate::status::StatusViews;
@@ -83,13 +86,20 @@ impl Deployments {
         }
         let name = request.name.clone();
         let encrypt = request.encrypt.or(known.map(|known| known.key.is_some()));
-        let key = self.key_for(&name, encrypt).await?;
+        let directory = match known {
+            Some(known) => known.directory.clone(),
+            None => self.free_directory(&state, &name)?,
+        };
+        let key = self
+            .key_for(directory.as_ref().unwrap_or(&name), known, encrypt)
+            .await?;
         let command = Command::AddDeployment {
             name: request.name,
             uri,
             snapshot_interval_s: interval,
             created_ms: self.ctx.now_ms(),
             key,
+            directory,
         };
         submit(&self.ctx.control, command).await?;
         if request.stop_balancer {
@@ -133,35 +143,48 @@ impl Deployments {
         Ok(changed.deployment)
     }
 
-    /// Removes a deployment with every snapshot and all its stored data.
-    pub async fn remove_deployment(&self, name: &DeploymentName) -> Result<(), Refusal> {
+    /// The directory for a new deployment, if it cannot have that of its name.
+    fn free_directory(&self, state: &State, name: &DeploymentName) -> Result<Option<DeploymentName>, Refusal> {
+        if state.level < Level::THIRD || !state.is_directory_taken(name) {
+            return Ok(None);
+        }
+        let suffix = format!(".{:08x}", self.ctx.host.entropy.number() >> 32);
+        let directory = format!("{:.*}{suffix}", limits::NAME_MAX_BYTES - suffix.len(), name.as_str());
+        DeploymentName::new(&directory).map(Some).map_err(Refusal::internal)
+    }
+
+    /// Removes a deployment with every snapshot. Its objects are deleted once it has left the trash.
+    pub async fn remove_deployment(&self, name: &DeploymentName, by: &KeyName) -> Result<(), Refusal> {
+        let before = self.ctx.control.state();
+        if before.level < Level::THIRD
+            && let Some((number, _)) = holds::active(&before, name).next()
+        {
+            let message = format!(
+                "hold {number} keeps {name}, and there is no trash before every daemon is upgraded: finish the upgrade, or run \
+                 `headwater hold release {name} {number}`"
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        submit_by(&self.ctx, by, Command::RemoveDeployment { name: name.clone() }).await?;
         let state = self.ctx.control.state();
-        let key = state
-            .deployments
-            .get(name)
-            .and_then(|known| Some(known.key.as_ref()?.key));
-        submit(&self.ctx.control, Command::RemoveDeployment { name: name.clone() }).await?;
-        // The control state no longer knows the deployment, so nothing below its prefix is needed.
-        let objects = self.ctx.objects.clone();
-        let prefix = format!("rs/{name}/");
-        let name = name.clone();
-        self.ctx.host.spawn(async move {
-            if let Some(key) = key
-                && let Err(error) = record::remove(objects.as_ref(), &name, key).await
-            {
-                tracing::warn!(%error, "the wrapped data key of a removed deployment stays for now");
-            }
-            match objects.list(&prefix).await {
-                Ok(listed) => {
-                    for object in listed {
-                        if let Err(error) = objects.delete(&object.key).await {
-                            tracing::warn!(%error, "an object of a removed deployment stays for now");
-                        }
-                    }
+        if state.level < Level::THIRD && !state.deployments.contains_key(name) {
+            // During an upgrade the control state cannot record this work for the leader.
+            let mut remains = Remains::of(&pieces_of(&before, name));
+            let key = remains.key.take();
+            let mut eraser = Eraser::new(name.clone(), remains);
+            let (ctx, name) = (self.ctx.clone(), name.clone());
+            let erased = async move {
+                // At this level a deployment that is added again gets the same directory, which ends this work. So the key goes first.
+                if let Some(key) = key {
+                    headwater_store::sealed::record::remove(ctx.objects.as_ref(), &name, key).await?;
                 }
-                Err(error) => tracing::warn!(%error, "the objects of a removed deployment stay for now"),
-            }
-        });
+                while ctx.known(&name).is_err() && !eraser.step(ctx.objects.as_ref()).await? {}
+                Ok(())
+            };
+            self.ctx
+                .host
+                .spawn(async move { tidied("the objects of a removed deployment", erased.await) });
+        }
         Ok(())
     }
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::node::rpc::{self, PeerRequest};
+use headwater_cluster::trash::Deletions;
 use headwater_cluster::{Deployment, NodeId};
 use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
-use headwater_model::{BackupState, DeploymentName, redact};
+use headwater_model::{BackupState, DeploymentName, readable, redact};
 use headwater_protocol::admin::{ClusterView, DeploymentView};
 use headwater_protocol::agent::{Refusal, SourceTried, StreamFault};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
@@ -48,7 +49,7 @@ impl Doctor {
             .iter()
             .map(|(name, known)| self.diagnose_deployment(name, known));
         let (nodes, deployments) = futures::future::join(join_all(nodes), join_all(deployments)).await;
-        let mut found = vec![of_cluster(&self.cluster.cluster())];
+        let mut found = vec![of_cluster(&self.cluster.cluster()), of_trash(&state.deletions)];
         found.extend(nodes.into_iter().chain(deployments).flatten());
         if state.deployments.is_empty() {
             let nothing = Diagnosis::new("backup", "cluster", "no deployment is backed up");
@@ -97,11 +98,15 @@ impl Doctor {
         }
         let mut found = join_all(links).await.concat();
         if let Some(machine) = &self.ctx.tuning.machine {
-            let data_keys: Vec<_> = state
+            let listed = state
                 .deployments
                 .iter()
-                .filter_map(|(name, known)| Some((name.clone(), known.key.clone()?)))
-                .collect();
+                .filter_map(|(name, known)| Some((state.directory_of(name)?.clone(), known.key.clone()?)));
+            let trashed = state
+                .trash
+                .values()
+                .filter_map(|entry| Some((entry.directory.clone(), entry.item.key()?.clone())));
+            let data_keys: Vec<_> = listed.chain(trashed).collect();
             found.extend(machine.diagnose(&subject, &data_keys).await);
         }
         found
@@ -159,6 +164,24 @@ fn of_cluster(view: &ClusterView) -> Diagnosis {
             .warning("`headwater cluster status` shows what it waits for"),
         _ if all == 2 => found("a cluster of two nodes stops if either fails".to_owned()).warning("add a third daemon"),
         (Some(leader), None) => found(format!("{counted}, and node {leader} leads")),
+    }
+}
+
+fn of_trash(deletions: &Deletions) -> Diagnosis {
+    let found = |text: &str| Diagnosis::new("trash", "cluster", text);
+    match (deletions.delay_s, deletions.lowering) {
+        (None, _) => found("one API key can delete all backups at once")
+            .warning("set `store.deletionDelay: 7d` for every daemon"),
+        (_, Some((seconds, _))) => found(&format!(
+            "the delay of deletions will fall to {}",
+            readable::seconds(seconds)
+        ))
+        .warning("if that is not meant, correct `store.deletionDelay` for every daemon"),
+        (Some(0), None) => found("deletions are final at once, as `store.deletionDelay` says"),
+        (Some(seconds), None) => found(&format!(
+            "deletions can be taken back for {}",
+            readable::seconds(seconds)
+        )),
     }
 }
 

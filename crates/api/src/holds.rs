@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
+use headwater_backup::base::submit::{submit, submit_by};
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Hold, HoldCause, State};
-use headwater_model::{DeploymentName, Ts};
+use headwater_model::{DeploymentName, KeyName, Ts};
 use headwater_protocol::admin::{At, Position};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};
@@ -75,13 +75,13 @@ impl Holds {
     }
 
     /// Releases a hold, so that retention may remove what it kept.
-    pub async fn release_hold(&self, name: &DeploymentName, number: u64) -> Result<HoldsView, Refusal> {
+    pub async fn release_hold(&self, name: &DeploymentName, number: u64, by: &KeyName) -> Result<HoldsView, Refusal> {
         let command = Command::ReleaseHold {
             name: name.clone(),
             number,
             released_ms: self.ctx.now_ms(),
         };
-        submit(&self.ctx.control, command).await?;
+        submit_by(&self.ctx, by, command).await?;
         self.holds(name).await
     }
 
@@ -139,7 +139,7 @@ impl Holds {
 
 fn view(state: &State, name: &DeploymentName, number: u64, hold: &Hold) -> HoldView {
     let snapshots = state.snapshots_of_deployment(name);
-    let kept = snapshots.filter(|(_, snapshot)| snapshot.image.as_ref().is_some_and(|image| image.at.ts <= hold.at));
+    let kept = snapshots.filter(|(_, snapshot)| hold.keeps(snapshot));
     let ids: BTreeSet<_> = kept.map(|((_, id), _)| id).collect();
     HoldView {
         number,

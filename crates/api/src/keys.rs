@@ -1,8 +1,9 @@
 //! The data keys of deployments: created with the deployment, and wrapped again when the master key changes.
 
-use headwater_backup::base::encryption::key_of;
+use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
 use headwater_backup::base::submit::submit;
+use headwater_cluster::{Command, Deployment};
 use headwater_model::{DeploymentName, WrappedKey};
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -14,54 +15,64 @@ impl Deployments {
     /// The data key for a deployment that is about to be added. A deployment that exists keeps its own.
     pub(crate) async fn key_for(
         &self,
-        name: &DeploymentName,
+        directory: &DeploymentName,
+        known: Option<&Deployment>,
         wanted: Option<bool>,
     ) -> Result<Option<WrappedKey>, Refusal> {
         let ctx = &self.ctx;
-        let known = key_of(ctx, name);
+        let known = known.and_then(|known| known.key.clone());
         if !wanted.unwrap_or(ctx.tuning.encrypt) {
             return Ok(None);
         }
         if known.is_some() {
             return Ok(known);
         }
-        let created = ctx.tuning.keyring.create(name, ctx.host.entropy.as_ref()).await;
+        let created = ctx.tuning.keyring.create(directory, ctx.host.entropy.as_ref()).await;
         created.map(Some).map_err(Refusal::invalid)
     }
 
     /// Wraps the data key of a deployment with the current master key. Data that are encrypted with the data key do not change.
     pub async fn rewrap_key(&self, name: &DeploymentName) -> Result<Rewrapped, Refusal> {
-        let ctx = &self.ctx;
         self.ctx.known(name)?;
-        let Some(wrapped) = key_of(ctx, name) else {
-            return Err(not_found("data key of deployment", name));
-        };
-        let keyring = &ctx.tuning.keyring;
-        let rewrapped = keyring.rewrap(name, &wrapped, ctx.host.entropy.as_ref()).await;
-        let Some(key) = rewrapped.map_err(|fault| Refusal::new(RefusalKind::Conflict, fault.to_string()))? else {
-            // An earlier attempt may have ended before it wrote the key to the store.
-            record::store_wrapped(ctx.objects.as_ref(), name, &wrapped).await?;
-            record::remove_earlier(ctx.objects.as_ref(), name, &wrapped).await?;
-            return Ok(rewrapped_view(false, wrapped));
-        };
-        let command = headwater_cluster::Command::RewrapKey {
-            name: name.clone(),
-            key: key.clone(),
-        };
-        submit(&ctx.control, command).await?;
-        record::store_wrapped(ctx.objects.as_ref(), name, &key).await?;
-        record::remove_earlier(ctx.objects.as_ref(), name, &key).await?;
-        tracing::info!(deployment = %name, master = %key.master, "the data key is wrapped by another master key");
-        Ok(rewrapped_view(true, key))
+        let state = self.ctx.control.state();
+        let wrapped = state.deployments.get(name).and_then(|known| known.key.as_ref());
+        let found = state.directory_of(name).zip(wrapped);
+        let (directory, wrapped) = found.ok_or_else(|| not_found("data key of deployment", name))?;
+        let name = name.clone();
+        rewrap(&self.ctx, directory, wrapped, |key| Command::RewrapKey { name, key }).await
     }
 }
 
-fn rewrapped_view(changed: bool, key: WrappedKey) -> Rewrapped {
-    Rewrapped {
-        changed,
-        encryption: EncryptionView {
-            data_key: key.key,
-            master_key: key.master,
-        },
+/// Wraps the data key of a directory with the current master key, and records that by a command.
+pub(crate) async fn rewrap(
+    ctx: &NodeContext,
+    directory: &DeploymentName,
+    wrapped: &WrappedKey,
+    command: impl FnOnce(WrappedKey) -> Command,
+) -> Result<Rewrapped, Refusal> {
+    let rewrapped = ctx
+        .tuning
+        .keyring
+        .rewrap(directory, wrapped, ctx.host.entropy.as_ref())
+        .await;
+    let rewrapped = rewrapped.map_err(|fault| Refusal::new(RefusalKind::Conflict, fault.to_string()))?;
+    if let Some(key) = &rewrapped {
+        submit(&ctx.control, command(key.clone())).await?;
+        tracing::info!(deployment = %directory, master = %key.master, "the data key is wrapped by another master key");
+    }
+    // Also without a change, since an earlier attempt may have ended before it wrote the key to the store.
+    let key = rewrapped.as_ref().unwrap_or(wrapped);
+    record::store_wrapped(ctx.objects.as_ref(), directory, key).await?;
+    record::remove_earlier(ctx.objects.as_ref(), directory, key).await?;
+    Ok(Rewrapped {
+        changed: rewrapped.is_some(),
+        encryption: encryption_view(key),
+    })
+}
+
+pub(crate) fn encryption_view(key: &WrappedKey) -> EncryptionView {
+    EncryptionView {
+        data_key: key.key,
+        master_key: key.master.clone(),
     }
 }

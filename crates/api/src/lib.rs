@@ -31,6 +31,7 @@ mod source;
 mod start;
 mod status;
 mod survey;
+mod trash;
 
 use std::sync::{Arc, Weak};
 
@@ -57,6 +58,7 @@ use server::Server;
 pub use snapshots::Snapshots;
 pub use start::{Daemon, Environment, StartError, StartOptions, start};
 pub use status::StatusViews;
+pub use trash::Trash;
 
 /// The services of a node.
 pub struct Api {
@@ -76,6 +78,8 @@ pub struct Api {
     pub schedules: Arc<Schedules>,
     /// Places and releases holds.
     pub holds: Arc<Holds>,
+    /// Lists deletions that wait, takes them back, and makes them final.
+    pub trash: Arc<Trash>,
     /// Adds, changes and removes deployments.
     pub deployments: Arc<Deployments>,
     /// Plans, starts and shows restores.
@@ -210,6 +214,7 @@ impl Api {
             snapshots,
             schedules,
             holds,
+            trash: Arc::new(Trash { ctx }),
             deployments,
             restores,
             past,

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::{attempt, submit};
+use headwater_backup::base::submit::{attempt, submit, submit_by};
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
 use headwater_cluster::retention::{RetentionPlan, Tier};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, GroomReport, Grooming, Retention, State};
-use headwater_model::{DeploymentName, Phase, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::retention::{
@@ -83,9 +83,14 @@ impl Schedules {
     }
 
     /// Changes the schedule of a deployment. Existing snapshots keep their expiry dates.
-    pub async fn set_schedule(&self, name: &DeploymentName, change: ScheduleChange) -> Result<ScheduleView, Refusal> {
+    pub async fn set_schedule(
+        &self,
+        name: &DeploymentName,
+        change: ScheduleChange,
+        by: &KeyName,
+    ) -> Result<ScheduleView, Refusal> {
         let command = change_command(&self.ctx.control.state(), name, &change, self.ctx.now_ms())?;
-        submit(&self.ctx.control, command).await?;
+        submit_by(&self.ctx, by, command).await?;
         if let Some(stop) = change.stop_balancer {
             crate::deployments::set_stop_balancer(&self.ctx, name, stop).await?;
         }
@@ -98,6 +103,7 @@ impl Schedules {
         name: &DeploymentName,
         id: &SnapshotId,
         change: SnapshotChange,
+        by: &KeyName,
     ) -> Result<SnapshotView, Refusal> {
         let set = self.snapshots.snapshot(name, id).await?.replica_set;
         let state = self.ctx.control.state();
@@ -109,7 +115,7 @@ impl Schedules {
             keep: change.keep.unwrap_or(snapshot.keep),
             expires_ms: change.expires_ms.or(snapshot.expires_ms),
         };
-        submit(&self.ctx.control, command).await?;
+        submit_by(&self.ctx, by, command).await?;
         self.snapshots.snapshot(name, id).await
     }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
+use headwater_backup::base::submit::{submit, submit_by};
 use headwater_backup::replica_set::catch_up::Patience;
-use headwater_cluster::Command;
-use headwater_model::{DeploymentName, Phase, ReplicaSetId, SnapshotId};
+use headwater_cluster::{Command, holds};
+use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
 use headwater_protocol::admin::{Behind, SnapshotView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
@@ -79,10 +79,20 @@ impl Snapshots {
         found.ok_or_else(|| self.checkpoint_failed(name, id))
     }
 
-    /// Deletes a snapshot; its image is removed at the next groom. The last restorable snapshot of a deployment is
-    /// deleted only with `force`.
-    pub async fn delete_snapshot(&self, name: &DeploymentName, id: &SnapshotId, force: bool) -> Result<(), Refusal> {
+    /// Deletes a snapshot; a groom removes its image once it has left the trash. The last restorable snapshot of a
+    /// deployment is deleted only with `force`.
+    pub async fn delete_snapshot(
+        &self,
+        name: &DeploymentName,
+        id: &SnapshotId,
+        force: bool,
+        by: &KeyName,
+    ) -> Result<(), Refusal> {
         let snapshot = self.snapshot(name, id).await?;
+        let set = snapshot.members.first().unwrap_or(&snapshot.replica_set).clone();
+        // The command checks this too, but not during an upgrade; and `--force` would be the wrong advice.
+        holds::check_not_held(&self.ctx.control.state(), &set, id)
+            .map_err(|message| Refusal::new(RefusalKind::Conflict, message))?;
         let is_sound = |snapshot: &SnapshotView| snapshot.complete && snapshot.damaged.is_none();
         if is_sound(&snapshot) && !force {
             let others = self.snapshots(name).await?;
@@ -98,10 +108,7 @@ impl Snapshots {
             let message = format!("snapshot {id} of {name} is being taken; wait until it is complete or has failed");
             return Err(Refusal::new(RefusalKind::Conflict, message));
         }
-        let command = Command::DropSnapshot {
-            set: snapshot.members.into_iter().next().unwrap_or(snapshot.replica_set),
-            id: id.clone(),
-        };
-        submit(&self.ctx.control, command).await.map(|_| ())
+        let command = Command::DropSnapshot { set, id: id.clone() };
+        submit_by(&self.ctx, by, command).await.map(drop)
     }
 }

@@ -222,6 +222,7 @@ mod tests {
             snapshot_interval_s: 3600,
             created_ms: 0,
             key: None,
+            directory: None,
         };
         assert!(!apply(&mut state, &add).is_refused());
         state.deployments[&name].clone()

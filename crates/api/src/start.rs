@@ -234,6 +234,7 @@ fn tuned(settings: &Settings) -> Tuning {
             ..Thresholds::default()
         },
         encrypt: settings.encrypt,
+        deletion_delay_s: settings.deletion_delay_seconds,
         ..Tuning::default()
     }
 }

@@ -151,6 +151,14 @@ impl ReplicaSetId {
         named(first)..=named(last)
     }
 
+    /// The replica set of the same name in another deployment.
+    pub fn within(&self, deployment: &DeploymentName) -> ReplicaSetId {
+        ReplicaSetId {
+            deployment: deployment.clone(),
+            set: self.set.clone(),
+        }
+    }
+
     /// The deployment it belongs to.
     pub fn deployment(&self) -> &DeploymentName {
         &self.deployment

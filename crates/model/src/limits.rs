@@ -357,6 +357,9 @@ pub const REPAIRS_KEPT_PER_SET: usize = 512;
 pub const ALERTS_KEPT: usize = 500;
 /// Holds of one deployment that are kept, released ones included.
 pub const HOLDS_KEPT: usize = 100;
+/// Entries in the trash. Each has an open alert, and retention reads all of them. Beyond this number deletions are
+/// rejected, since dropping an entry would let a flood of requests shorten the delay.
+pub const TRASH_ENTRIES_MAX: usize = 2000;
 /// Patterns for collections that a deployment empties on purpose: what disappears there does not count as a loss.
 pub const PURGES_MAX: usize = 64;
 /// The longest `database.collection`, by MongoDB's own limit.

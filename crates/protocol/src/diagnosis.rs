@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Diagnosis {
     /// What was tested: `service`, `settings`, `cluster`, `link`, `clock`, `store`, `space`, `keys`, `certificate`,
-    /// `notifications`, `source`, `backup` or `alert`.
+    /// `notifications`, `source`, `backup`, `trash` or `alert`.
     pub test: String,
     /// The node, deployment or replica set that was tested.
     pub subject: String,

@@ -11,6 +11,8 @@
 //! The key itself is never sent, and neither calls nor answers can be forged or changed. An attacker can repeat a call, so every
 //! call must be harmless when repeated. Without TLS an attacker can also read them: use a private network then.
 
+use crate::trash::TrashEntryView;
+
 /// The path of all calls.
 pub const PATH: &str = "/internal/v1/call";
 /// Header: the id of the cluster.
@@ -105,6 +107,25 @@ impl ClusterKey {
     /// Whether the seal belongs to the answer to the call with this nonce.
     pub fn is_answer(&self, nonce: &[u8; 16], body: &[u8], seal: &str) -> bool {
         blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.answer(nonce, body))
+    }
+
+    /// The seal that permits the purge of one entry of the trash, in hexadecimal.
+    pub fn seal_purge(&self, entry: &TrashEntryView) -> String {
+        self.purge(entry).to_hex().to_string()
+    }
+
+    /// Whether the seal permits the purge of this entry.
+    pub fn is_purge(&self, entry: &TrashEntryView, seal: &str) -> bool {
+        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.purge(entry))
+    }
+
+    /// It covers the time, since a recovered cluster may have the same key and give an id again.
+    fn purge(&self, entry: &TrashEntryView) -> blake3::Hash {
+        let deleted = entry.deleted.as_deref().unwrap_or_default();
+        blake3::keyed_hash(
+            &self.0,
+            format!("purge {} {} {deleted}", entry.id, entry.deployment).as_bytes(),
+        )
     }
 
     fn call(&self, envelope: &Envelope, body: &[u8]) -> blake3::Hash {

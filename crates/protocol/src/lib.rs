@@ -25,6 +25,7 @@ mod position;
 mod restores;
 pub mod retention;
 pub mod slices;
+pub mod trash;
 pub mod zstandard;
 
 pub use headwater_model::redact;

@@ -24,6 +24,7 @@ use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
     SnapshotChange,
 };
+use headwater_protocol::trash::{TrashPurge, TrashRestore, TrashView};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
@@ -54,6 +55,8 @@ fn schemas() -> Map<String, Value> {
             ScheduleChange,
             ScheduleQuery,
             HoldRequest,
+            TrashRestore,
+            TrashPurge,
             ExpectedPurges,
             GroomRequest,
             CheckQuery,
@@ -88,6 +91,7 @@ fn schemas() -> Map<String, Value> {
             SnapshotView,
             ScheduleView,
             HoldsView,
+            TrashView,
             GroomView,
             CheckStatus,
             CheckView,

@@ -15,6 +15,7 @@ mod maintenance;
 mod past;
 mod restores;
 mod snapshots;
+mod trash;
 
 use crate::endpoint::Endpoint;
 use crate::{console, probes};
@@ -25,6 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         deployments::endpoints(),
         snapshots::endpoints(),
         holds::endpoints(),
+        trash::endpoints(),
         maintenance::endpoints(),
         restores::endpoints(),
         past::endpoints(),

@@ -1,4 +1,7 @@
 //! All stores of one replica set, under `rs/<deployment>/<set>/`.
+//!
+//! This crate knows a deployment by its directory, which usually is its name. Slices carry the name that their agent knew, so
+//! only the name of their replica set is compared here; ingest has checked the deployment.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

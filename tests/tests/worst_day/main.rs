@@ -4,4 +4,5 @@ mod damage;
 mod health;
 mod rights;
 mod shop;
+mod stolen_api_key;
 mod without_daemon;

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use futures::TryStreamExt;
+use headwater_host::Host;
+use headwater_store::backend::open::{Access, StoreUris, open};
+use headwater_store::objects::Objects;
 use headwater_tests::filler_data::noise;
 use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use serde_json::Value;
 
 /// The documents of the database `shop`, by collection and `_id`.
 pub type Shop = BTreeMap<(String, i32), Document>;
@@ -111,4 +116,48 @@ pub fn without_listed(mut shop: Shop, output: &str) -> Result<Shop> {
 
 pub fn text(path: &Path) -> Result<&str> {
     path.to_str().context("a path that is no text")
+}
+
+/// Runs a command line that must succeed.
+pub async fn ask(headwater: &Headwater, line: &str) -> Result<Value> {
+    headwater.json(&line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Requires that a command line ends with this code, and prints this text.
+pub async fn ends(headwater: &Headwater, line: &str, code: i32, text: &str) -> Result<()> {
+    let ended = headwater.run(line.split(' ')).await?;
+    ensure!(
+        ended.code == code && (ended.stderr.contains(text) || ended.stdout.contains(text)),
+        "{line}: {ended:?}"
+    );
+    Ok(())
+}
+
+/// A program that encrypts every deployment, with the master keys in `master.keys` of the test's directory.
+pub async fn encrypting(env: &TestEnvironment) -> Result<Headwater> {
+    let (headwater, keys) = (env.headwater()?, env.path().join("master.keys"));
+    if !keys.exists() {
+        std::fs::write(&keys, headwater.run(["key", "new"]).await?.stdout)?;
+    }
+    let headwater = headwater.with_env("HEADWATER_ENCRYPTION_BY_DEFAULT", "on");
+    Ok(headwater.with_env("HEADWATER_ENCRYPTION_MASTER_KEY_FILE", text(&keys)?))
+}
+
+/// Starts the first daemon of a cluster that is recovered from a store.
+pub async fn recovered(headwater: Headwater, store: &str) -> Result<Headwater> {
+    let mut headwater = headwater.with_store(store);
+    let dir = headwater.node_folder();
+    ask(
+        &headwater,
+        &format!("cluster recover --store {store} --dir {} --yes --force", text(&dir)?),
+    )
+    .await?;
+    headwater.start_daemon().await?;
+    Ok(headwater)
+}
+
+/// The objects of a store.
+pub async fn opened(store: &str) -> Result<Arc<dyn Objects>> {
+    let places = StoreUris::one(store.parse().map_err(anyhow::Error::msg)?);
+    Ok(open(&places, Access::Write, &Host::real()?).await?.objects)
 }

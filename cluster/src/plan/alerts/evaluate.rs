@@ -12,6 +12,7 @@ use crate::queries::{holds, sharding};
 use crate::records::holds::{Hold, HoldCause};
 use crate::records::integrity::CheckKind;
 use crate::records::nodes::NodeId;
+use crate::records::trash::TrashEntry;
 use crate::state::State;
 use crate::times::rfc3339;
 
@@ -170,6 +171,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         let losses = holds::active(state, name).filter(|(_, hold)| hold.cause != HoldCause::User);
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
+    found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -319,6 +321,23 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Trouble {
     }
 }
 
+fn in_trash(id: u64, entry: &TrashEntry) -> Trouble {
+    let by = entry
+        .by
+        .as_ref()
+        .map(|by| format!(" with the key {} at {}", by.key, rfc3339(by.at_ms)));
+    let text = format!(
+        "{}{}. `headwater trash restore {id}` takes that back, and `headwater trash list` shows until when",
+        entry.item.text(),
+        by.unwrap_or_default(),
+    );
+    Trouble {
+        id: format!("trash:{id}"),
+        since_ms: entry.by.as_ref().map(|by| by.at_ms),
+        ..Trouble::new("trash", entry.name.to_string(), &text)
+    }
+}
+
 fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Trouble> {
     let behind = u64::from(sight.tip_s?.saturating_sub(sight.applied_s?));
     let text = format!(
@@ -387,6 +406,7 @@ pub(super) mod tests {
             snapshot_interval_s: 3600,
             created_ms: 0,
             key: None,
+            directory: None,
         };
         let register = Command::RegisterReplicaSet {
             set: set(),

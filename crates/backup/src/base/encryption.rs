@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{DeploymentName, WrappedKey};
+use headwater_cluster::State;
+use headwater_model::{DeploymentName, ReplicaSetId, WrappedKey};
 use headwater_store::objects::{Objects, StoreError, tidied};
 use headwater_store::sealed::{DataKey, SealedObjects, record};
 use tokio::time::timeout;
@@ -22,22 +23,41 @@ pub enum Purpose {
     Write,
 }
 
-/// The objects of a deployment; encrypted if the deployment is. Fails with [`StoreError::Locked`] without its master key.
-pub async fn objects_of(
-    ctx: &NodeContext,
-    deployment: &DeploymentName,
-    purpose: Purpose,
-) -> Result<Arc<dyn Objects>, StoreError> {
-    let Some(wrapped) = key_of(ctx, deployment) else {
-        return Ok(ctx.objects.clone());
-    };
-    let key = open(ctx, deployment, &wrapped).await?;
-    if purpose == Purpose::Write {
-        record::store_wrapped(ctx.objects.as_ref(), deployment, &wrapped).await?;
-        let removed = record::remove_earlier(ctx.objects.as_ref(), deployment, &wrapped).await;
-        tidied("an earlier wrapping of a data key", removed);
+/// Where the store has a replica set.
+pub struct Location {
+    /// Its id there, with the directory of its deployment in the place of the name.
+    pub id: ReplicaSetId,
+    /// The data key, if the deployment is encrypted.
+    pub key: Option<WrappedKey>,
+}
+
+impl Location {
+    /// Fails for a deployment that was removed, since the directory of its name may belong to another.
+    pub fn of(state: &State, set: &ReplicaSetId) -> Result<Location, StoreError> {
+        let name = set.deployment();
+        let found = state.deployments.get(name).zip(state.directory_of(name));
+        let (deployment, directory) =
+            found.ok_or_else(|| StoreError::unavailable(name.as_str(), "the deployment was removed"))?;
+        Ok(Location {
+            id: set.within(directory),
+            key: deployment.key.clone(),
+        })
     }
-    Ok(sealed(ctx, ctx.objects.clone(), key))
+
+    /// Its objects; encrypted if the deployment is. Fails with [`StoreError::Locked`] without its master key.
+    pub async fn objects(&self, ctx: &NodeContext, purpose: Purpose) -> Result<Arc<dyn Objects>, StoreError> {
+        let Some(wrapped) = &self.key else {
+            return Ok(ctx.objects.clone());
+        };
+        let directory = self.id.deployment();
+        let key = open(ctx, directory, wrapped).await?;
+        if purpose == Purpose::Write {
+            record::store_wrapped(ctx.objects.as_ref(), directory, wrapped).await?;
+            let removed = record::remove_earlier(ctx.objects.as_ref(), directory, wrapped).await;
+            tidied("an earlier wrapping of a data key", removed);
+        }
+        Ok(sealed(ctx, ctx.objects.clone(), key))
+    }
 }
 
 /// Opens a data key with its master key. The service that holds master keys may be slow, so the request goes on in a

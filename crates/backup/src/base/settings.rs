@@ -45,6 +45,8 @@ pub struct Tuning {
     pub unshareable: Option<String>,
     /// When slices of stored oplog are merged.
     pub merge: MergeSettings,
+    /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
+    pub deletion_delay_s: Option<u64>,
     /// When packs are groomed.
     pub groom: GroomRules,
     /// Seconds between two rounds of maintenance, which trim the stored oplog and remove what nothing refers to.
@@ -100,6 +102,7 @@ impl Default for Tuning {
             node_timeouts: NodeTimeouts::default(),
             backing_sets: Vec::new(),
             merge: MergeSettings::default(),
+            deletion_delay_s: None,
             groom: GroomRules::default(),
             maintenance_seconds: 60,
             scrub_schedule: ScrubSchedule::default(),

@@ -1,8 +1,9 @@
 //! Submits commands to the control state, and turns refusals into those of the API.
 
 use headwater_cluster::integrity::CheckKind;
-use headwater_cluster::{Command, Control, ControlError, Response, State};
-use headwater_model::ReplicaSetId;
+use headwater_cluster::trash::{Requester, TrashCommand};
+use headwater_cluster::{Command, Control, ControlError, Level, Response, State};
+use headwater_model::{KeyName, ReplicaSetId};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::base::context::NodeContext;
@@ -11,6 +12,19 @@ use crate::base::context::NodeContext;
 pub async fn submit(control: &Control, command: Command) -> Result<Response, Refusal> {
     let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
     accepted(response)
+}
+
+/// Submits a user's command that may leave an entry in the trash, which then names the user's key.
+pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Result<Response, Refusal> {
+    if ctx.control.state().level < Level::THIRD {
+        return submit(&ctx.control, command).await;
+    }
+    let by = Requester {
+        key: key.to_string(),
+        at_ms: ctx.now_ms(),
+    };
+    let command = Box::new(command);
+    submit(&ctx.control, Command::Trash(TrashCommand::Requested { by, command })).await
 }
 
 /// Requests a check of a whole replica set.

@@ -83,30 +83,12 @@ pub fn parted(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedK
         ..catalog.clone()
     };
     for piece in &catalog.pieces {
-        match deployment_of(piece).and_then(|name| encrypted.get_mut(name)) {
+        match piece.deployment().and_then(|name| encrypted.get_mut(name)) {
             Some((_, own)) => own.push(piece.clone()),
             None => plain.pieces.push(piece.clone()),
         }
     }
     (plain, encrypted)
-}
-
-/// The deployment that a piece belongs to.
-pub fn deployment_of(piece: &CatalogEntry) -> Option<&DeploymentName> {
-    match piece {
-        CatalogEntry::Begin { .. } | CatalogEntry::End => None,
-        CatalogEntry::Deployment { name, .. } | CatalogEntry::Hold { name, .. } | CatalogEntry::Purges { name, .. } => {
-            Some(name)
-        }
-        CatalogEntry::ReplicaSet { set, .. }
-        | CatalogEntry::Snapshot { set, .. }
-        | CatalogEntry::Retired { set, .. }
-        | CatalogEntry::OplogStart { set, .. }
-        | CatalogEntry::OplogGap { set, .. }
-        | CatalogEntry::Condemned { set, .. }
-        | CatalogEntry::Repair { set, .. }
-        | CatalogEntry::Damage { set, .. } => Some(set.deployment()),
-    }
 }
 
 #[cfg(test)]

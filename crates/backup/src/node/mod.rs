@@ -5,3 +5,4 @@ pub mod rpc;
 pub mod sharding;
 pub mod sightings;
 pub mod store_conditions;
+pub mod trash;

@@ -17,6 +17,7 @@ use headwater_store::repository::prefix;
 use headwater_store::{ownership, release};
 
 use super::plan::RecoveryPlan;
+use crate::base::encryption::Location;
 use crate::base::needs::needs;
 use crate::base::submit::submit;
 use crate::join::FIRST;
@@ -129,7 +130,9 @@ pub(super) async fn import_catalog(
 fn name(piece: &CatalogEntry) -> String {
     match piece {
         CatalogEntry::Begin { .. } | CatalogEntry::End => "the recovery itself".to_owned(),
-        CatalogEntry::Deployment { name, .. } => name.to_string(),
+        CatalogEntry::Deployment { name, .. } | CatalogEntry::Named { name, .. } => name.to_string(),
+        CatalogEntry::Trash { id, .. } => format!("entry {id} of the trash"),
+        CatalogEntry::Deletions { .. } | CatalogEntry::Erasing { .. } => "the trash".to_owned(),
         CatalogEntry::Hold { name, number, .. } => format!("hold {number} of {name}"),
         CatalogEntry::Purges { name, .. } => format!("the purges of {name}"),
         CatalogEntry::ReplicaSet { set, .. } | CatalogEntry::Retired { set, .. } => set.to_string(),
@@ -156,7 +159,7 @@ async fn take_over_store(
     // No leader announces the level, since the cluster begins with it.
     release::announce(objects.as_ref(), &needs(state.level)).await?;
     for (set, record) in &state.replica_sets {
-        Fence::claim(objects.clone(), &prefix(set), record.epoch).await?;
+        Fence::claim(objects.clone(), &prefix(&Location::of(&state, set)?.id), record.epoch).await?;
     }
     let name = CatalogName {
         recoveries: state.recoveries,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::catalog::{Catalog, CatalogEntry};
+use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories};
 use headwater_cluster::codec::Version;
 use headwater_cluster::{ImageRef, Level};
 use headwater_head::{Image, LostRange};
@@ -20,13 +20,13 @@ use headwater_store::sealed::{Keyring, SealedObjects, record};
 use headwater_store::{ownership, release};
 use tokio::time::Instant;
 
-use crate::catalog::format::{StoredCatalog, deployment_of};
+use crate::catalog::format::StoredCatalog;
 use crate::replica_set::blocks::epoch_of;
 
 /// How often to check whether the store changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The contents of a store.
+/// The contents of a store. Deployments are named by their directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreContents {
     /// The cluster that has claimed the store.
@@ -102,9 +102,19 @@ pub async fn scan_store(
             break;
         }
     }
-    let folder = only.map_or_else(|| "rs/".to_owned(), |name| format!("rs/{name}/"));
+    let catalog = found.catalogs.last().and_then(|(_, read)| read.as_ref().ok());
+    let pieces = catalog.map_or(&[][..], |catalog| &catalog.pieces);
+    let folder = only.map_or_else(
+        || "rs/".to_owned(),
+        |name| format!("rs/{}/", Directories::of(pieces).directory(name)),
+    );
     for object in objects.list(&folder).await? {
         record_object(&mut found.sets, &object.key);
+    }
+    for piece in pieces {
+        if let CatalogEntry::Erasing { directory, .. } = piece {
+            found.sets.retain(|set, _| set.deployment() != directory);
+        }
     }
     let deployments: BTreeSet<DeploymentName> = found.sets.keys().map(|set| set.deployment().clone()).collect();
     for name in deployments {
@@ -141,10 +151,11 @@ pub(super) async fn objects_of(
 /// A catalog without the other deployments.
 fn limited(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCatalog {
     if let Some(only) = only {
+        let only = &Directories::of(&stored.plain.pieces).directory(only).clone();
         stored
             .plain
             .pieces
-            .retain(|piece| deployment_of(piece).is_none_or(|name| name == only));
+            .retain(|piece| piece.deployment().is_none_or(|name| name == only));
         stored.sealed.retain(|name, _| name == only);
     }
     stored

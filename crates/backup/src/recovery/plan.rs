@@ -10,8 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_cluster::catalog::{Catalog, CatalogEntry, placeholder_deployment};
+use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories, placeholder_deployment};
 use headwater_cluster::retention::Tier;
+use headwater_cluster::trash::Item;
 use headwater_cluster::{Deployment, ImageRef, NodeId, ReplicaSet, Snapshot};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, Ts, redact};
 use serde::Serialize;
@@ -59,6 +60,9 @@ pub struct DeploymentReport {
     pub active: bool,
     /// Whether a user must set its connection string again.
     pub needs_source: bool,
+    /// The id of its entry, if it is in the trash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_trash: Option<u64>,
 }
 
 /// A recovered replica set.
@@ -130,6 +134,7 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         *record = settled(set, record, &there, &mut losses);
     }
     known.settle_snapshots(found, &mut losses);
+    known.settle_trash(found, &mut losses);
     known.add_gaps(found);
     known.add_damage(found, now_ms);
     losses.extend(known.rest.iter().filter_map(damage::described));
@@ -137,12 +142,13 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         deployment.key = found.keys.get(name).cloned().or(deployment.key.take());
         deployment.active &= !redact::is_withheld(&deployment.uri);
     }
+    let directories = Directories::of(&base.pieces);
     let report = Report {
         former_cluster: found.claimed.clone(),
         catalog: believed,
         recoveries,
         losses,
-        ..known.report(found)
+        ..known.report(found, &directories)
     };
     let begin = CatalogEntry::Begin {
         recoveries,
@@ -150,7 +156,7 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         last_restore: base.last_restore,
     };
     let pieces = std::iter::once(begin)
-        .chain(known.pieces())
+        .chain(directories.arrange(known.pieces()))
         .chain([CatalogEntry::End])
         .collect();
     Ok(RecoveryPlan { pieces, report })
@@ -194,6 +200,10 @@ impl ParsedCatalog {
                 | CatalogEntry::Purges { .. }
                 | CatalogEntry::Condemned { .. }
                 | CatalogEntry::Repair { .. }
+                | CatalogEntry::Named { .. }
+                | CatalogEntry::Trash { .. }
+                | CatalogEntry::Deletions { .. }
+                | CatalogEntry::Erasing { .. }
                 | CatalogEntry::Damage { .. } => known.rest.push(piece),
             }
         }
@@ -203,7 +213,7 @@ impl ParsedCatalog {
     /// Adds replica sets and snapshots that no catalog names, but images show. What users removed stays removed.
     fn add_evidence(&mut self, found: &StoreContents, now_ms: i64, losses: &mut Vec<String>) {
         for (set, there) in &found.sets {
-            if self.retired.contains(set) || there.incarnations.is_empty() {
+            if self.retired.contains(set) && !self.sets.contains_key(set) || there.incarnations.is_empty() {
                 continue;
             }
             if !self.sets.contains_key(set) {
@@ -306,15 +316,39 @@ impl ParsedCatalog {
         }
     }
 
-    fn report(&self, found: &StoreContents) -> Report {
+    /// Drops the snapshots in the trash of which an image is missing.
+    fn settle_trash(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
+        let lost = |piece: &CatalogEntry| {
+            let CatalogEntry::Trash { id, entry } = piece else {
+                return None;
+            };
+            let Item::Snapshot { members, .. } = &entry.item else {
+                return None;
+            };
+            members.iter().find_map(|(set, snapshot)| {
+                let set = ReplicaSetId::new(entry.directory.clone(), set).ok()?;
+                Some((*id, image_there(found.sets.get(&set), snapshot.image.as_ref()?).err()?))
+            })
+        };
+        let lost: BTreeMap<u64, String> = self.rest.iter().filter_map(lost).collect();
+        self.rest
+            .retain(|piece| !matches!(piece, CatalogEntry::Trash { id, .. } if lost.contains_key(id)));
+        losses.extend(
+            lost.iter()
+                .map(|(id, fault)| format!("entry {id} of the trash is lost: {fault}")),
+        );
+    }
+
+    fn report(&self, found: &StoreContents, directories: &Directories) -> Report {
         let deployments = self.deployments.iter().map(|(name, deployment)| DeploymentReport {
-            name: name.clone(),
+            name: directories.name(name).clone(),
+            in_trash: directories.in_trash(name),
             source: redact::uri(&deployment.uri),
-            active: deployment.active,
-            needs_source: redact::is_withheld(&deployment.uri),
+            active: deployment.active && directories.in_trash(name).is_none(),
+            needs_source: redact::is_withheld(&deployment.uri) && directories.in_trash(name).is_none(),
         });
         let sets = self.sets.iter().map(|(set, record)| SetReport {
-            set: set.clone(),
+            set: set.within(directories.name(set.deployment())),
             incarnation: record.incarnation,
             phase: record.phase,
             needs_initial_sync: record.phase == Phase::Starting,

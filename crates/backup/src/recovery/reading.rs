@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headwater_cluster::catalog::CatalogEntry;
+use headwater_cluster::catalog::{CatalogEntry, Directories};
 use headwater_cluster::{Control, Settings};
 use headwater_host::Host;
 use headwater_host::memory::MemoryDisk;
@@ -43,13 +43,14 @@ fn prefer_snapshots(pieces: &mut [CatalogEntry], found: &StoreContents, now_ms: 
             _ => {}
         }
     }
+    let directories = Directories::of(pieces);
     for piece in pieces {
         let CatalogEntry::ReplicaSet { set, record } = piece else {
             continue;
         };
         let there = found
             .sets
-            .get(set)
+            .get(&set.within(directories.directory(set.deployment())))
             .and_then(|there| there.incarnations.get(&record.incarnation));
         let Some((start, tip)) = there.and_then(|there| there.oplog) else {
             continue;

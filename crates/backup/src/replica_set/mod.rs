@@ -34,7 +34,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::base::context::NodeContext;
-use crate::base::encryption::{self, Purpose};
+use crate::base::encryption::{Location, Purpose};
 use crate::base::work::{Gauge, Progress};
 use crate::replica_set::live_status::LiveStatus;
 use crate::replica_set::looks::Looks;
@@ -91,12 +91,14 @@ impl ReplicaSetContext {
         let state = ctx.control.state();
         let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
         let condemned = condemned.unwrap_or_default();
-        let objects = encryption::objects_of(&ctx, id.deployment(), Purpose::Write).await?;
+        let location = Location::of(&state, &id)?;
+        let objects = location.objects(&ctx, Purpose::Write).await?;
         let settings = PackSettings {
             cache_bytes: ctx.tuning.block_cache_bytes,
             ..PackSettings::default()
         };
-        let repository = Repository::open_without(objects, &ctx.host, &id, epoch, &condemned, settings).await?;
+        let repository =
+            Repository::open_without(objects, &ctx.host, &location.id, epoch, &condemned, settings).await?;
         let integrity = state.integrity_of(&id);
         for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
             if damage.kind.is_of_blocks() {
@@ -108,14 +110,12 @@ impl ReplicaSetContext {
 
     /// Opens the repository for reading, as it is now, whichever node owns it.
     pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
-        let objects = encryption::objects_of(&ctx, id.deployment(), Purpose::Read).await?;
-        let key = (
-            id.clone(),
-            encryption::key_of(&ctx, id.deployment()).map(|wrapped| wrapped.key),
-        );
-        let repository = ctx
-            .readers
-            .get_or(&ctx.host, key, || Repository::open_to_read(objects, &ctx.host, &id));
+        let location = Location::of(&ctx.control.state(), &id)?;
+        let objects = location.objects(&ctx, Purpose::Read).await?;
+        let key = (location.id.clone(), location.key.map(|wrapped| wrapped.key));
+        let repository = ctx.readers.get_or(&ctx.host, key, || {
+            Repository::open_to_read(objects, &ctx.host, &location.id)
+        });
         Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, None)))
     }
 

@@ -132,7 +132,10 @@ async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<V
 
 /// The eras from the begin of a range, at least up to its end.
 async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, Refusal> {
-    let (key, incarnation) = ((config.id.clone(), range.incarnation), range.incarnation);
+    let (key, incarnation) = (
+        (config.repository.replica_set().clone(), range.incarnation),
+        range.incarnation,
+    );
     let (mut bases, ranges, _) = inventory(config).await?;
     bases.retain(|base| base.incarnation == incarnation);
     let stored = Stored {

@@ -197,6 +197,7 @@ mod tests {
             snapshot_interval_s: 3600,
             created_ms: 0,
             key: None,
+            directory: None,
         };
         let register = Command::RegisterReplicaSet {
             set: set.clone(),

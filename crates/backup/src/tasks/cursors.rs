@@ -3,7 +3,7 @@
 //! The object is durable before the command that refers to it. Each version overwrites the last under one name. After a
 //! crash the object may be newer than the control state, which does no harm: it only says that more is done.
 
-use headwater_model::{ReplicaSetId, limits};
+use headwater_model::limits;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::Cursor;
 use headwater_store::objects::{StoreError, tidied};
@@ -14,11 +14,11 @@ use crate::replica_set::ReplicaSetContext;
 /// What the control state has in place of a cursor that is in the store.
 const IN_THE_STORE: &str = "in the store";
 
-fn folder(set: &ReplicaSetId) -> String {
-    format!("{}restores/", repository::prefix(set))
+fn folder(set: &ReplicaSetContext) -> String {
+    format!("{}restores/", repository::prefix(set.repository.replica_set()))
 }
 
-fn key(set: &ReplicaSetId, restore: u64) -> String {
+fn key(set: &ReplicaSetContext, restore: u64) -> String {
     format!("{}{restore}/cursor.json", folder(set))
 }
 
@@ -28,7 +28,7 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
     if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
         return Ok(text);
     }
-    let put = set.cursors().put(&key(&set.id, restore), text.into()).await;
+    let put = set.cursors().put(&key(set, restore), text.into()).await;
     put.map(|()| IN_THE_STORE.to_owned()).map_err(|e| e.to_string())
 }
 
@@ -41,7 +41,7 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
     match kept {
         "" => Ok(Cursor::default()),
         IN_THE_STORE => {
-            let stored = set.cursors().get(&key(&set.id, restore)).await?;
+            let stored = set.cursors().get(&key(set, restore)).await?;
             serde_json::from_slice(&stored).map_err(damaged)
         }
         text => serde_json::from_str(text).map_err(damaged),
@@ -50,7 +50,7 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
 
 /// Removes the stored cursors of restores that will not go on.
 pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bool) -> Result<(), StoreError> {
-    let all = folder(&set.id);
+    let all = folder(set);
     for found in set.cursors().list(&all).await? {
         let id = found
             .key
@@ -65,6 +65,6 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 
 /// Removes the stored cursor of a restore that is over.
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
-    let removed = set.cursors().delete(&key(&set.id, restore)).await;
+    let removed = set.cursors().delete(&key(set, restore)).await;
     tidied("the cursor of a restore", removed);
 }

@@ -16,7 +16,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/deployments", View, "deployment list", "Lists the deployments.", deployments),
         post("/api/v1/deployments", Operate, "deployment add", "Adds a deployment, which an agent then begins to back up.", add_deployment),
         get("/api/v1/deployments/{name}", View, "deployment show", "Shows a deployment.", deployment),
-        delete("/api/v1/deployments/{name}", Operate, "deployment remove", "Removes a deployment with all its snapshots.", remove_deployment),
+        delete("/api/v1/deployments/{name}", Operate, "deployment remove", "Moves a deployment with all its snapshots to the trash.", remove_deployment),
         post("/api/v1/deployments/{name}/source", Operate, "deployment update", "Changes the connection string of the source, after an agent has tried it.", change_source),
         post("/api/v1/deployments/{name}/stop", Operate, "deployment stop", "Stops the backup of a deployment. Its snapshots stay.", change(|name| Command::SetDeploymentActive { name, active: false })),
         post("/api/v1/deployments/{name}/restart", Operate, "deployment restart", "Starts a stopped backup again.", change(|name| Command::SetDeploymentActive { name, active: true })),
@@ -49,7 +49,7 @@ async fn remove_deployment(request: Authorized) -> Answer<Accepted> {
     request
         .api
         .deployments
-        .remove_deployment(&request.deployment()?)
+        .remove_deployment(&request.deployment()?, &request.caller.name)
         .await?;
     Ok(Accepted {})
 }

@@ -26,7 +26,11 @@ async fn place_hold(request: Authorized, hold: HoldRequest) -> Answer<HoldsView>
 
 async fn release_hold(request: Authorized) -> Answer<HoldsView> {
     let number = request.number("number", "hold")?;
-    Ok(request.api.holds.release_hold(&request.deployment()?, number).await?)
+    Ok(request
+        .api
+        .holds
+        .release_hold(&request.deployment()?, number, &request.caller.name)
+        .await?)
 }
 
 async fn expect_purges(request: Authorized, purges: ExpectedPurges) -> Answer<HoldsView> {

@@ -17,7 +17,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/snapshots", Operate, "snapshot take", "Takes a snapshot. The answer comes once the backup has every confirmed write, or says that it is `behind`, with `complete: false`.", take_snapshot),
         get("/api/v1/deployments/{name}/snapshots/{id}", View, "snapshot show", "Shows a snapshot.", snapshot),
         post("/api/v1/deployments/{name}/snapshots/{id}", Operate, "snapshot change", "Changes how long a snapshot is kept.", change_snapshot),
-        delete("/api/v1/deployments/{name}/snapshots/{id}", Operate, "snapshot delete", "Deletes a snapshot.", delete_snapshot),
+        delete("/api/v1/deployments/{name}/snapshots/{id}", Operate, "snapshot delete", "Moves a snapshot to the trash, unless a hold keeps it.", delete_snapshot),
         get("/api/v1/deployments/{name}/schedule", View, "schedule show", "Shows the snapshot schedule and how long snapshots are kept; with `change`, as it would be after that change.", schedule),
         post("/api/v1/deployments/{name}/schedule", Operate, "schedule set", "Changes the snapshot schedule. Fields that are left out stay as they are.", set_schedule),
     ]
@@ -46,7 +46,11 @@ async fn snapshot(request: Authorized) -> Answer<SnapshotView> {
 
 async fn change_snapshot(request: Authorized, change: SnapshotChange) -> Answer<SnapshotView> {
     let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
-    Ok(request.api.schedules.change_snapshot(&deployment, &id, change).await?)
+    Ok(request
+        .api
+        .schedules
+        .change_snapshot(&deployment, &id, change, &request.caller.name)
+        .await?)
 }
 
 async fn delete_snapshot(request: Authorized, query: Query<DeleteSnapshotQuery>) -> Answer<Accepted> {
@@ -54,7 +58,7 @@ async fn delete_snapshot(request: Authorized, query: Query<DeleteSnapshotQuery>)
     request
         .api
         .snapshots
-        .delete_snapshot(&deployment, &id, query.0.force)
+        .delete_snapshot(&deployment, &id, query.0.force, &request.caller.name)
         .await?;
     Ok(Accepted {})
 }
@@ -72,6 +76,6 @@ async fn set_schedule(request: Authorized, change: ScheduleChange) -> Answer<Sch
     Ok(request
         .api
         .schedules
-        .set_schedule(&request.deployment()?, change)
+        .set_schedule(&request.deployment()?, change, &request.caller.name)
         .await?)
 }

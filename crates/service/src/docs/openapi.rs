@@ -139,6 +139,7 @@ fn parameters(endpoint: &Endpoint) -> Value {
         let (description, schema) = match pair[0] {
             "deployments" => ("The name of the deployment.", json!({ "type": "string" })),
             "snapshots" => ("The id of the snapshot.", json!({ "type": "string" })),
+            "trash" => ("The id of the entry.", number),
             "keys" => ("The name of the API key.", json!({ "type": "string" })),
             "restores" => ("The number of the restore.", number),
             "nodes" => ("The number of the node.", number),

@@ -97,7 +97,7 @@ impl OplogStore {
     fn check(&self, frame: &Frame) -> Result<OplogSliceHeader, SliceError> {
         let invalid = |detail: String| SliceError::Invalid { detail };
         let header: OplogSliceHeader = frame.header().map_err(|e| invalid(e.to_string()))?;
-        if header.replica_set != self.replica_set {
+        if header.replica_set.set() != self.replica_set.set() {
             return Err(invalid(format!(
                 "it belongs to {}, not to {}",
                 header.replica_set, self.replica_set

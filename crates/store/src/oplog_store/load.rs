@@ -223,7 +223,7 @@ impl OplogStore {
     pub fn verify_slice(&self, key: &str, previous: Optime, bytes: Bytes) -> Result<Opened, StoreError> {
         let frame = Frame::open(FrameKind::OplogSlice, bytes).map_err(|e| StoreError::damaged(key, e))?;
         let header: OplogSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;
-        if (&header.replica_set, header.incarnation) != (&self.replica_set, self.incarnation) {
+        if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(StoreError::damaged(key, "it belongs to another oplog"));
         }
         if header.previous != previous {

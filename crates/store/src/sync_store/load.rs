@@ -105,7 +105,7 @@ impl SyncStore {
 
     pub(super) fn read_begin(&self, frame: &Frame) -> Result<Begun, String> {
         let header: SyncBeginHeader = frame.header().map_err(|e| e.to_string())?;
-        if (&header.replica_set, header.incarnation) != (&self.replica_set, self.incarnation) {
+        if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(format!(
                 "it belongs to {}, incarnation {}",
                 header.replica_set, header.incarnation
@@ -153,7 +153,7 @@ impl SyncStore {
         };
         let frame = Frame::open(kind, bytes).map_err(|e| StoreError::damaged(key, e))?;
         let header: SyncSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;
-        if (&header.replica_set, header.incarnation) != (&self.replica_set, self.incarnation) {
+        if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(StoreError::damaged(key, "it belongs to another sync"));
         }
         Ok((frame, header))

@@ -55,7 +55,7 @@ impl SyncStore {
     fn check(&self, frame: &Frame) -> Result<SyncSliceHeader, SliceError> {
         let invalid = |detail: String| SliceError::Invalid { detail };
         let header: SyncSliceHeader = frame.header().map_err(|e| invalid(e.to_string()))?;
-        if header.replica_set != self.replica_set {
+        if header.replica_set.set() != self.replica_set.set() {
             return Err(invalid(format!(
                 "it belongs to {}, not to {}",
                 header.replica_set, self.replica_set

@@ -53,6 +53,8 @@ async fn reads_outlast_a_pause_a_groom_and_their_daemon() -> Result<()> {
     ));
     assert_eq!(earlier.wire().await?.find("shop", "large", doc! {}).await?, []);
 
+    // Otherwise the drop would count as a loss, and its hold would keep the snapshot.
+    ask(&shop.headwater, "hold expect default shop.large").await?;
     shop.db.run_command(doc! { "drop": "large" }).await?;
     shop.mark().await?;
     let delete = format!(

@@ -35,6 +35,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
         snapshot_interval_s: 3600,
         created_ms: 0,
         key: None,
+        directory: None,
     };
     let register = Command::RegisterReplicaSet {
         set: id.clone(),

@@ -118,7 +118,10 @@ impl Run {
             finding.detail = wrong.clone();
             finding.lost.extend(store.blocks_in(key));
         }
-        let unlocated = format!("{}blocks", headwater_store::repository::prefix(&self.set.id));
+        let unlocated = format!(
+            "{}blocks",
+            headwater_store::repository::prefix(self.set.repository.replica_set())
+        );
         match findings.get_mut(LOST_PACK) {
             Some(finding) => finding.object = unlocated,
             None if extent.1 => self.sound(&unlocated).await?,
@@ -138,7 +141,7 @@ impl Run {
         };
         let object = format!(
             "{}images/{:016x}/{}",
-            headwater_store::repository::prefix(&self.set.id),
+            headwater_store::repository::prefix(self.set.repository.replica_set()),
             name.0.0,
             name.1
         );

@@ -13,7 +13,7 @@ pub(super) struct ImageUser {
     pub image: Option<ImageRef>,
 }
 
-/// The images in use, each once.
+/// The images in use or in the trash, each once.
 pub(super) fn living_images(state: &State, set: &ReplicaSetId) -> BTreeMap<(Incarnation, String), ImageUser> {
     let mut images: BTreeMap<(Incarnation, String), ImageUser> = BTreeMap::new();
     let mut add = |image: &ImageRef, snapshot: Option<&SnapshotId>| {
@@ -24,7 +24,7 @@ pub(super) fn living_images(state: &State, set: &ReplicaSetId) -> BTreeMap<(Inca
             None => needed.head = true,
         }
     };
-    for ((_, id), snapshot) in state.snapshots_of(set) {
+    for (id, snapshot) in state.stored_snapshots(set) {
         if let Some(image) = &snapshot.image {
             add(image, Some(id));
         }

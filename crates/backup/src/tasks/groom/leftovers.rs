@@ -30,9 +30,10 @@ pub fn plan(
     listed.iter().filter(wanted).cloned().collect()
 }
 
-/// The images that the control state names: those of snapshots, the recovery image, and those that running restores need.
+/// The images that the control state names: those of snapshots, also in the trash, the recovery image, and those that
+/// running restores need.
 pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
-    let snapshots = state.snapshots_of(set);
+    let snapshots = state.stored_snapshots(set);
     let snapshots = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
     let recovery_image = state
         .replica_sets

@@ -1,0 +1,285 @@
+//! Deletions enter the trash, are taken back, and become final.
+
+use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId, WrappedKey, limits};
+
+use super::{catalog, deployments, holds, integrity};
+use crate::command::{Command, TrashCommand};
+use crate::plan::trash::entry_for;
+use crate::queries::catalog::pieces_of;
+use crate::queries::deployments::find;
+use crate::queries::trash::{due, held_by};
+use crate::records::catalog::CatalogEntry;
+use crate::records::levels::Level;
+use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::trash::{Item, Remains, Requester, Span, TrashEntry};
+use crate::state::State;
+
+/// A snapshot may pass its expiry in the trash, and would vanish seconds after its return. It gets a day, in which the user
+/// can restore it or mark it to be kept.
+const RETURNED_STAYS_MS: i64 = 86_400_000;
+
+/// Carries out any command, and puts what it makes unrestorable into the trash.
+pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requester>) -> Answer {
+    let entry = entry_for(state, command, by);
+    if entry.is_some() && state.trash.len() >= limits::TRASH_ENTRIES_MAX {
+        return Err(conflict(format!(
+            "the trash has {} entries, which is the limit: wait until some leave it, or run `headwater trash purge`",
+            limits::TRASH_ENTRIES_MAX
+        )));
+    }
+    let erased = match command {
+        Command::RemoveDeployment { name } if entry.is_none() && state.level >= Level::THIRD => state
+            .directory_of(name)
+            .map(|directory| (directory.clone(), pieces_of(state, name))),
+        _ => None,
+    };
+    let answer = super::carry_out(state, command)?;
+    if let Some(entry) = entry {
+        state.deletions.last_id = state.deletions.last_id.saturating_add(1);
+        state.trash.insert(state.deletions.last_id, entry);
+    }
+    if let Some((directory, pieces)) = erased {
+        erase(state, directory, &pieces);
+    }
+    Ok(answer)
+}
+
+pub(super) fn carry_out(state: &mut State, command: &TrashCommand) -> Answer {
+    match command {
+        TrashCommand::Requested { by, command } => return Ok(super::apply_by(state, command, Some(by))),
+        TrashCommand::Restore { id, name, now_ms } => restore(state, *id, name.as_ref(), *now_ms)?,
+        TrashCommand::Purge { id } => purge(state, *id)?,
+        TrashCommand::Age(span) => age(state, *span)?,
+        TrashCommand::SetDelay { seconds } => set_delay(state, *seconds),
+        TrashCommand::Rewrap { id, key } => return rewrap(state, *id, key),
+        TrashCommand::Erased { directory } => _ = state.deletions.erasing.remove(directory),
+    }
+    Ok(Response::Done)
+}
+
+fn conflict(message: String) -> Response {
+    Response::refused(RefusalKind::Conflict, message)
+}
+
+fn missing(id: u64) -> Response {
+    let message = format!("the trash has no entry {id}: `headwater trash list` shows all");
+    Response::refused(RefusalKind::NotFound, message)
+}
+
+fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms: i64) -> Result<(), Response> {
+    let entry = state.trash.get(&id).cloned().ok_or_else(|| missing(id))?;
+    if let Some(first) = restored_first(state, &entry) {
+        return Err(conflict(format!(
+            "entry {id} belongs to something that is in the trash itself: run `headwater trash restore {first}` first"
+        )));
+    }
+    let (name, least_ms) = (
+        new_name.unwrap_or(&entry.name),
+        Some(now_ms.saturating_add(RETURNED_STAYS_MS)),
+    );
+    match entry.item {
+        Item::Deployment(pieces) => {
+            if state.deployments.contains_key(name) {
+                return Err(conflict(format!(
+                    "another deployment is called {name}: run `headwater trash restore {id} --as NAME` with a free name"
+                )));
+            }
+            deployments::check_room(state)?;
+            restore_deployment(state, &entry.directory, name, pieces, least_ms);
+        }
+        _ if new_name.is_some() => {
+            let message = format!("entry {id} is no deployment, so it cannot get another name: leave out --as");
+            return Err(Response::refused(RefusalKind::Limit, message));
+        }
+        Item::Snapshot { id, members } => {
+            if !snapshot_keys(state, name, &id).is_empty() {
+                return Err(conflict(format!(
+                    "{name} has another snapshot {id}: delete that one first"
+                )));
+            }
+            for set in state.sets_of(name).cloned().collect::<Vec<_>>() {
+                if let Some(mut snapshot) = members.get(set.set()).cloned() {
+                    snapshot.extend(false, least_ms);
+                    state.snapshots.insert((set, id.clone()), snapshot);
+                }
+            }
+        }
+        Item::Expiry { id, keep, expires_ms } => {
+            let keys = snapshot_keys(state, name, &id);
+            if keys.is_empty() {
+                let message =
+                    format!("snapshot {id} of {name} is gone: it was purged, or its former expiry has passed too");
+                return Err(Response::refused(RefusalKind::NotFound, message));
+            }
+            for key in keys {
+                if let Some(snapshot) = state.snapshots.get_mut(&key) {
+                    snapshot.extend(keep, expires_ms);
+                }
+            }
+        }
+        Item::Hold { hold, .. } => holds::reinstate(state, name, hold)?,
+        Item::Window { hours } => {
+            let window = &mut find(state, name)?.schedule.retention.point_in_time_window_hours;
+            *window = hours.max(*window);
+        }
+    }
+    state.trash.remove(&id);
+    Ok(())
+}
+
+/// The entry of the deployment or the snapshot to which this entry belongs.
+fn restored_first(state: &State, entry: &TrashEntry) -> Option<u64> {
+    let mut others = state
+        .trash
+        .iter()
+        .filter(|(_, other)| other.directory == entry.directory);
+    let found = others.rfind(|(_, other)| match (&entry.item, &other.item) {
+        (Item::Deployment(_), _) => false,
+        (Item::Expiry { id, .. }, Item::Snapshot { id: deleted, .. }) => id == deleted,
+        (_, other) => matches!(other, Item::Deployment(_)),
+    });
+    found.map(|(id, _)| *id)
+}
+
+fn snapshot_keys(state: &State, name: &DeploymentName, id: &SnapshotId) -> Vec<(ReplicaSetId, SnapshotId)> {
+    let keys = state.snapshots_of_deployment(name).map(|(key, _)| key);
+    keys.filter(|(_, of)| of == id).cloned().collect()
+}
+
+/// A deployment returns stopped. Its source may have been changed before the removal, and a head that catches up would move
+/// the point-in-time window past what the user came for.
+fn restore_deployment(
+    state: &mut State,
+    directory: &DeploymentName,
+    name: &DeploymentName,
+    pieces: Vec<CatalogEntry>,
+    least_ms: Option<i64>,
+) {
+    for mut piece in pieces {
+        match &mut piece {
+            CatalogEntry::Deployment { deployment, .. } => deployment.active = false,
+            CatalogEntry::Snapshot { snapshot, .. } => snapshot.extend(false, least_ms),
+            _ => {}
+        }
+        catalog::insert(state, piece.renamed(name));
+    }
+    for (id, entry) in state
+        .trash
+        .clone()
+        .iter()
+        .filter(|(_, entry)| entry.directory == *directory)
+    {
+        let name = name.clone();
+        state.trash.insert(*id, TrashEntry { name, ..entry.clone() });
+    }
+}
+
+fn purge(state: &mut State, id: u64) -> Result<(), Response> {
+    let entry = state.trash.get(&id).ok_or_else(|| missing(id))?;
+    if let Some(number) = held_by(state, entry).first() {
+        let name = &entry.name;
+        let first = match state.deployment_in(&entry.directory) {
+            Some(_) => "",
+            None => "restore the deployment from the trash, and ",
+        };
+        return Err(conflict(format!(
+            "hold {number} of {name} keeps entry {id}: {first}run `headwater hold release {name} {number}`"
+        )));
+    }
+    finish(state, id);
+    Ok(())
+}
+
+/// Makes a deletion final. Retention and grooms then remove what only its entry kept.
+fn finish(state: &mut State, id: u64) {
+    let Some(entry) = state.trash.get(&id).cloned() else {
+        return;
+    };
+    state.trash.remove(&id);
+    match entry.item {
+        Item::Deployment(pieces) => erase(state, entry.directory, &pieces),
+        Item::Snapshot { id, .. } => {
+            for set in state.sets_of(&entry.name).cloned().collect::<Vec<_>>() {
+                integrity::forget_snapshot(state, &set, &id);
+            }
+        }
+        Item::Expiry { .. } | Item::Hold { .. } | Item::Window { .. } => {}
+    }
+}
+
+fn erase(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) {
+    state.trash.retain(|_, entry| entry.directory != directory);
+    for piece in pieces {
+        if let CatalogEntry::ReplicaSet { set, record } = piece {
+            state.retired.entry(set.clone()).or_insert(record.incarnation);
+        }
+    }
+    let remains = Remains::of(pieces);
+    if remains != Remains::default() {
+        state.deletions.erasing.insert(directory, remains);
+    }
+}
+
+fn age(state: &mut State, span: Span) -> Result<(), Response> {
+    let deletions = &mut state.deletions;
+    if span.round != deletions.round {
+        return Err(Response::refused(RefusalKind::Stale, "this time was counted already"));
+    }
+    deletions.round = deletions.round.wrapping_add(1);
+    match deletions.lowering.take() {
+        Some((seconds, left_ms)) if left_ms > span.elapsed_ms => {
+            deletions.lowering = Some((seconds, left_ms - span.elapsed_ms))
+        }
+        Some((seconds, _)) => deletions.delay_s = Some(seconds),
+        None => {}
+    }
+    let waiting = state
+        .trash
+        .range(..=span.last_id)
+        .filter(|(_, entry)| entry.left_ms > 0);
+    for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
+        if let Some(entry) = state.trash.get_mut(&id) {
+            entry.left_ms = entry.left_ms.saturating_sub(span.elapsed_ms);
+        }
+    }
+    for id in due(state).collect::<Vec<_>>() {
+        finish(state, id);
+    }
+    Ok(())
+}
+
+fn set_delay(state: &mut State, seconds: u64) {
+    let deletions = &mut state.deletions;
+    if Some(seconds) >= deletions.delay_s {
+        (deletions.delay_s, deletions.lowering) = (Some(seconds), None);
+    } else if deletions.lowering.is_none_or(|(coming, _)| coming != seconds) {
+        deletions.lowering = Some((seconds, deletions.delay_ms()));
+        // Time that was measured before must not count towards it.
+        deletions.round = deletions.round.wrapping_add(1);
+    }
+}
+
+fn rewrap(state: &mut State, id: u64, key: &WrappedKey) -> Answer {
+    let entry = state.trash.get_mut(&id).ok_or_else(|| missing(id))?;
+    if let Item::Deployment(pieces) = &mut entry.item
+        && let Some(CatalogEntry::Deployment { deployment, .. }) = pieces.first_mut()
+    {
+        return deployments::replace_key(deployment, &entry.name, key);
+    }
+    Err(conflict(format!("entry {id} of the trash is no deployment")))
+}
+
+/// Adds an entry of a catalog; see [`CatalogEntry::Trash`].
+pub(super) fn import(state: &mut State, id: u64, mut entry: TrashEntry) {
+    match (state.trash.get_mut(&id).map(|known| &mut known.item), &mut entry.item) {
+        (Some(Item::Snapshot { members, .. }), Item::Snapshot { members: more, .. }) => members.append(more),
+        (Some(_), _) => {}
+        (None, item) => {
+            if let Item::Deployment(pieces) = item {
+                *pieces = pieces_of(state, &entry.directory);
+                deployments::forget(state, &entry.directory);
+            }
+            state.trash.insert(id, entry);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! What a command leaves in the trash, and what the leader does for the trash.
+
+use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
+
+use crate::command::{Command, TrashCommand};
+use crate::queries::{catalog, checkpoints, holds, trash};
+use crate::records::levels::Level;
+use crate::records::snapshots::DEMAND;
+use crate::records::trash::{Item, Requester, Span, TrashEntry};
+use crate::state::State;
+
+/// How often time is counted: one command a minute, as each replica set has. A change of the leader loses at most that much.
+const COUNT_EVERY_MS: u64 = 60_000;
+/// `snapshot take --expires` sets the expiry by a second request, which a small snapshot can overtake. Within this time that
+/// request belongs to the taking, and deletes nothing.
+const TAKING_MS: i64 = 10_000;
+
+/// The entry that a command leaves in the trash if it succeeds. `None` if it makes nothing unrestorable, or need not wait.
+pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>) -> Option<TrashEntry> {
+    if state.level < Level::THIRD {
+        return None;
+    }
+    let (name, item) = match command {
+        Command::RemoveDeployment { name } if has_backups(state, name) => {
+            (name, Item::Deployment(catalog::pieces_of(state, name)))
+        }
+        Command::DropSnapshot { set, id } => (set.deployment(), snapshot(state, set, id)?),
+        Command::UpdateSnapshot {
+            set,
+            id,
+            keep,
+            expires_ms,
+        } => {
+            let was = state.snapshots.get(&(set.clone(), id.clone()))?;
+            let end = |keep: bool, expires_ms: Option<i64>| expires_ms.filter(|_| !keep).unwrap_or(i64::MAX);
+            let is_new = by.is_some_and(|by| (0..TAKING_MS).contains(&by.at_ms.saturating_sub(was.asked_ms)));
+            let is_being_taken = was.image.is_none() || is_new && was.reason == DEMAND && !was.keep;
+            if is_being_taken || end(*keep, *expires_ms) >= end(was.keep, was.expires_ms) {
+                return None;
+            }
+            let (id, keep, expires_ms) = (id.clone(), was.keep, was.expires_ms);
+            (set.deployment(), Item::Expiry { id, keep, expires_ms })
+        }
+        Command::ReleaseHold { name, number, .. } => {
+            let (number, hold) = holds::active(state, name).find(|(of, _)| of == number)?;
+            let hold = hold.clone();
+            (name, Item::Hold { number, hold })
+        }
+        Command::SetSchedule { name, retention, .. } if has_backups(state, name) => {
+            let hours = state
+                .deployments
+                .get(name)?
+                .schedule
+                .retention
+                .point_in_time_window_hours;
+            (retention.point_in_time_window_hours < hours).then_some((name, Item::Window { hours }))?
+        }
+        _ => return None,
+    };
+    let delay_ms = state.deletions.delay_ms();
+    let entry = TrashEntry {
+        directory: state.directory_of(name)?.clone(),
+        name: name.clone(),
+        by: by.cloned(),
+        delay_ms,
+        left_ms: delay_ms,
+        item,
+    };
+    trash::must_wait(state, &entry).then_some(entry)
+}
+
+fn has_backups(state: &State, name: &DeploymentName) -> bool {
+    let mut sets = state.replica_sets.range(ReplicaSetId::all_of(name));
+    sets.any(|(_, record)| record.recovery_image.is_some())
+        || state.snapshots_of_deployment(name).next().is_some()
+        || state.trashed_of(name).next().is_some()
+}
+
+fn snapshot(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Option<Item> {
+    let member = |key: (ReplicaSetId, SnapshotId)| {
+        let complete = state.snapshots.get(&key).filter(|snapshot| snapshot.image.is_some())?;
+        Some((key.0.set().to_owned(), complete.clone()))
+    };
+    let members = checkpoints::sharded_members(state, set, id).into_iter().map(member);
+    Some(Item::Snapshot {
+        id: id.clone(),
+        members: members.collect::<Option<_>>()?,
+    })
+}
+
+/// The leader's next command, given the delay in its settings and the time that it has measured.
+pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCommand> {
+    if state.level < Level::THIRD || state.recovering {
+        return None;
+    }
+    let deletions = &state.deletions;
+    let coming_s = deletions.lowering.map(|(seconds, _)| seconds).or(deletions.delay_s);
+    if let Some(seconds) = wanted_s.filter(|_| wanted_s != coming_s) {
+        return Some(TrashCommand::SetDelay { seconds });
+    }
+    let left = state.trash.values().map(|entry| entry.left_ms);
+    let left = left.chain(deletions.lowering.map(|(_, left_ms)| left_ms));
+    let is_time = left
+        .filter(|ms| *ms > 0)
+        .any(|ms| span.elapsed_ms >= ms.min(COUNT_EVERY_MS));
+    // A new entry waits from the start of the next span.
+    let is_due = is_time || span.last_id != deletions.last_id || trash::due(state).next().is_some();
+    is_due.then_some(TrashCommand::Age(span))
+}
+
+/// The earliest time at which an entry's delay is over, in milliseconds since 1970.
+pub fn kept_until_ms(entry: &TrashEntry, now_ms: i64) -> i64 {
+    let counted = now_ms.saturating_add_unsigned(entry.left_ms.saturating_sub(COUNT_EVERY_MS));
+    let promised = entry
+        .by
+        .as_ref()
+        .map(|by| by.at_ms.saturating_add_unsigned(entry.delay_ms));
+    counted.max(promised.unwrap_or(now_ms))
+}
