@@ -150,7 +150,7 @@ enum Command {
     Restores(restores::Restores),
     /// Build the indexes that a restored data directory lacks
     BuildIndexes(restore::BuildIndexes),
-    /// Move backups to another storage
+    /// Move backups to another storage, or get back what a versioned bucket had
     #[command(subcommand)]
     Store(store::Store),
     /// Create and rotate the master keys of encrypted backups
@@ -282,7 +282,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
         Command::Key(key) => ask(global, key, key::Key::run),
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),
-        Command::Store(store::Store::Move(moving)) => on_runtime(moving.run(global)),
+        Command::Store(store) => on_runtime(store.run(global)),
         Command::Cluster(cluster) => ask(global, cluster, cluster::Cluster::run),
         Command::Access(access) => ask(global, access, access::Access::run),
         Command::Restores(restores) => ask(global, restores, restores::Restores::run),

@@ -1,4 +1,6 @@
-//! `headwater store`: moves backups to another storage.
+//! `headwater store`: moves backups to another storage, and reads the past of a bucket.
+
+mod past;
 
 use std::path::PathBuf;
 
@@ -19,14 +21,32 @@ use crate::output::Format;
 use crate::recover::store_fault;
 use crate::{confirm, logging};
 
-/// Move backups to another storage.
+/// Move backups to another storage, or get back what a versioned bucket had.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
   headwater store move --store file:/srv/backups --to s3://backups/prod --dry-run
+  headwater store history --store s3://backups/prod
   headwater store move --config /etc/headwater.yaml --to-oplog mongodb://store1,store2,store3/oplog\n")]
 pub enum Store {
     /// Copy everything to another storage, while the backups go on
     Move(Box<MoveStore>),
+    /// List the catalogs that a versioned bucket has had, to find a time for asOf
+    History(past::History),
+    /// Copy a versioned bucket as it was at a time into an empty storage
+    Copy(Box<past::CopyStore>),
+}
+
+impl Store {
+    /// Runs the command.
+    pub async fn run(self, global: Global) -> Outcome {
+        logging::start(logging::LogFormat::Text, true);
+        let host = Host::real().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        match self {
+            Store::Move(moving) => moving.run(&host, global).await,
+            Store::History(history) => history.run(&host, global.output).await,
+            Store::Copy(copy) => copy.run(&host, global.output).await,
+        }
+    }
 }
 
 /// Copy everything to another storage.
@@ -87,14 +107,11 @@ struct NewPlaces {
 }
 
 impl MoveStore {
-    /// Runs the command.
-    pub async fn run(self, global: Global) -> Outcome {
-        logging::start(logging::LogFormat::Text, true);
+    async fn run(self, host: &Host, global: Global) -> Outcome {
         let flags = [(settings_keys::STORE_URI, "--store", self.store.clone())];
         let from = places(&daemon::settings(flags, self.config.as_deref())?);
         let to = self.destination(&from);
-        let host = Host::real().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        let moving = Move::inspect(&host, from, to).await.map_err(failure_of)?;
+        let moving = Move::inspect(host, from, to).await.map_err(failure_of)?;
         let plan = moving.plan().await.map_err(failure_of)?;
         let mut report = MoveReport {
             done: false,

@@ -1,9 +1,10 @@
 //! MinIO or SeaweedFS on a free port, with one bucket.
 
 use std::fs::File;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use ring::{digest, hmac};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,6 +33,15 @@ pub struct S3 {
 impl S3 {
     /// Starts the server, and installs it first if necessary.
     pub async fn start() -> Result<S3> {
+        S3::start_with("").await
+    }
+
+    /// The same with versioning and object lock, but without a default retention.
+    pub async fn start_versioned() -> Result<S3> {
+        S3::start_with("x-amz-bucket-object-lock-enabled: true\r\n").await
+    }
+
+    async fn start_with(bucket_headers: &str) -> Result<S3> {
         let (port, folder) = (free_port()?, tempfile::tempdir()?);
         let log = folder.path().join("minio.log");
         let mut command = Command::new(xtask::tools::program("minio")?);
@@ -48,7 +58,7 @@ impl S3 {
         process.until_it_listens(port, &log).await?;
         // It answers with 503 until it has formatted its directory.
         until("MinIO to create a bucket", || async {
-            Ok(create_bucket(port).await?.then_some(()))
+            Ok(create_bucket(port, bucket_headers).await?.then_some(()))
         })
         .await?;
         Ok(S3 {
@@ -71,6 +81,40 @@ impl S3 {
     /// The URI of a store below `prefix`.
     pub fn uri(&self, prefix: &str) -> String {
         uri(self.port, prefix)
+    }
+
+    /// Sends a request with the root key; `target` follows the name of the bucket. Returns the status and the body.
+    pub async fn request(&self, method: &str, target: &str, body: &str) -> Result<(u16, String)> {
+        let target = format!("/{BUCKET}{target}");
+        exchange(self.port, &format!("{method} {target}"), &signed(method, &target), body).await
+    }
+
+    /// Sends a deletion with a key that [`S3::restricted_uri`] has written.
+    pub async fn delete_with(&self, file: &Path, target: &str) -> Result<(u16, String)> {
+        let (text, target) = (std::fs::read_to_string(file)?, format!("/{BUCKET}{target}"));
+        let key: Vec<_> = text.lines().filter_map(|line| Some(line.split_once('=')?.1)).collect();
+        let headers = signed_for((key[0], key[1]), "s3", "UNSIGNED-PAYLOAD", "DELETE", &target);
+        let headers = format!("{headers}x-amz-security-token: {}\r\n", key[2]);
+        exchange(self.port, &format!("DELETE {target}"), &headers, "").await
+    }
+
+    /// The URI of a store with a new key that has only the rights of `policy`. The key is written to `file`.
+    pub async fn restricted_uri(&self, prefix: &str, policy: &str, file: &Path) -> Result<String> {
+        let policy: Vec<_> = policy.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let form = format!("Action=AssumeRole&Version=2011-06-15&Policy={}", policy.concat());
+        let hash = hex::encode(digest::digest(&digest::SHA256, form.as_bytes()));
+        let headers = signed_for((KEY_ID, SECRET), "sts", &hash, "POST", "/")
+            + "Content-Type: application/x-www-form-urlencoded\r\n";
+        let (status, answer) = exchange(self.port, "POST /", &headers, &form).await?;
+        ensure!(status == 200, "{answer}");
+        let [id, secret, token] =
+            ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| elements(&answer, name).concat());
+        std::fs::write(
+            file,
+            format!("[default]\naws_access_key_id={id}\naws_secret_access_key={secret}\naws_session_token={token}\n"),
+        )?;
+        let uri = self.uri(prefix).replace(&format!("{KEY_ID}:{SECRET}@"), "");
+        Ok(format!("{uri}&checksum=sha256&credentialsFile={}", file.display()))
     }
 }
 
@@ -122,7 +166,7 @@ impl SeaweedFs {
         let mut process = Process::start("weed", &mut command)?;
         process.until_it_listens(port, &log).await?;
         until("SeaweedFS to create a bucket", || async {
-            Ok(create_bucket(port).await?.then_some(()))
+            Ok(create_bucket(port, "").await?.then_some(()))
         })
         .await?;
         Ok(SeaweedFs {
@@ -138,14 +182,34 @@ pub fn uri(port: u16, prefix: &str) -> String {
     format!("s3://{KEY_ID}:{SECRET}@{BUCKET}/{prefix}?endpoint=http://127.0.0.1:{port}&region={REGION}")
 }
 
-async fn create_bucket(port: u16) -> Result<bool> {
+/// The texts of all XML elements of this name.
+pub fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+    let tag = format!("<{name}>");
+    xml.split(&tag)
+        .skip(1)
+        .filter_map(|rest| rest.split('<').next())
+        .collect()
+}
+
+async fn create_bucket(port: u16, headers: &str) -> Result<bool> {
+    let headers = signed("PUT", &format!("/{BUCKET}")) + headers;
+    Ok(matches!(
+        exchange(port, &format!("PUT /{BUCKET}"), &headers, "").await,
+        Ok((200, _))
+    ))
+}
+
+async fn exchange(port: u16, line: &str, headers: &str, body: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let headers = signed("PUT", &format!("/{BUCKET}"));
-    let request = format!("PUT /{BUCKET} HTTP/1.1\r\n{headers}Content-Length: 0\r\nConnection: close\r\n\r\n");
+    let request = format!(
+        "{line} HTTP/1.1\r\n{headers}Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    );
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    Ok(answer.starts_with(b"HTTP/1.1 200"))
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    let (head, body) = answer.split_once("\r\n\r\n").context("no response")?;
+    Ok((head.split(' ').nth(1).context("no status")?.parse()?, body.to_owned()))
 }
 
 /// The headers that [`signed`] returns.
@@ -153,29 +217,30 @@ pub(crate) const SIGNED_HEADERS: [&str; 4] = ["host", "x-amz-content-sha256", "x
 
 /// The header lines that sign a request by AWS Signature Version 4, without its body. `target` is the encoded path and query.
 pub(crate) fn signed(method: &str, target: &str) -> String {
+    signed_for((KEY_ID, SECRET), "s3", "UNSIGNED-PAYLOAD", method, target)
+}
+
+fn signed_for((id, secret): (&str, &str), service: &str, payload: &str, method: &str, target: &str) -> String {
     let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-    let scope = format!("{}/{REGION}/s3/aws4_request", &time[..8]);
+    let scope = format!("{}/{REGION}/{service}/aws4_request", &time[..8]);
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut query: Vec<&str> = query.split('&').collect();
     query.sort_unstable();
-    let headers = format!("host:127.0.0.1\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:{time}\n");
+    let headers = format!("host:127.0.0.1\nx-amz-content-sha256:{payload}\nx-amz-date:{time}\n");
     let names = SIGNED_HEADERS[..3].join(";");
-    let request = format!(
-        "{method}\n{path}\n{}\n{headers}\n{names}\nUNSIGNED-PAYLOAD",
-        query.join("&")
-    );
+    let request = format!("{method}\n{path}\n{}\n{headers}\n{names}\n{payload}", query.join("&"));
     let request = hex::encode(digest::digest(&digest::SHA256, request.as_bytes()));
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{request}");
     let signature = scope
         .split('/')
         .chain([text.as_str()])
-        .fold(format!("AWS4{SECRET}").into_bytes(), |key, part| {
+        .fold(format!("AWS4{secret}").into_bytes(), |key, part| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes())
                 .as_ref()
                 .to_vec()
         });
     format!(
-        "{}authorization: AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, SignedHeaders={names}, Signature={}\r\n",
+        "{}authorization: AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={}\r\n",
         headers.replace('\n', "\r\n"),
         hex::encode(signature)
     )

@@ -12,6 +12,8 @@
 //! move was: the old one names these new stores from step 3 on, and step 6 ends with the last claim. In between no daemon can
 //! start with either, so every step can be repeated.
 
+mod past;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -26,6 +28,8 @@ use headwater_store::migration::CopyPlan;
 use headwater_store::objects::{ObjectMeta, Objects, StoreError};
 use headwater_store::ownership;
 use tokio::time::Instant;
+
+pub use past::PastCopy;
 
 /// Copying beside the daemons ends after a round that copied no more than this, or after so many rounds.
 const SMALL_ROUND_BYTES: u64 = 32 << 20;

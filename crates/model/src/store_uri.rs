@@ -3,7 +3,7 @@
 //! * `file:/path/to/folder`
 //! * `mongodb://user@host1,host2,host3/database?passwordFile=/path&…` (and `mongodb+srv:`); all other options are those
 //!   of the driver
-//! * `s3://bucket/prefix?region=…&endpoint=…&pathStyle=…&caFile=…&credentialsFile=…&profile=…&proxy=…&conditions=…&checksum=…`
+//! * `s3://bucket/prefix?region=…&endpoint=…&pathStyle=…&caFile=…&credentialsFile=…&profile=…&proxy=…&conditions=…&checksum=…&asOf=…`
 //! * `gs://bucket/prefix?credentialsFile=…&endpoint=…&caFile=…&proxy=…&conditions=…`
 //! * `az://container/prefix?account=…&keyFile=…&endpoint=…&caFile=…&proxy=…&conditions=…`
 //!
@@ -70,6 +70,8 @@ pub struct S3Store {
     pub conditions: Conditions,
     /// The checksum that is sent with each object. `None`: CRC-64 to Amazon, none to other services.
     pub checksum: Option<ChecksumKind>,
+    /// Reads a versioned bucket as it was at this time. `None`: as it is.
+    pub as_of: Option<jiff::Timestamp>,
 }
 
 /// A checksum that S3 verifies.
@@ -137,6 +139,16 @@ pub enum Conditions {
     Warn,
 }
 
+impl StoreUri {
+    /// The time as of which the store is read, if it is not the present.
+    pub fn as_of(&self) -> Option<jiff::Timestamp> {
+        match self {
+            StoreUri::S3(bucket) => bucket.as_of,
+            _ => None,
+        }
+    }
+}
+
 impl FromStr for StoreUri {
     type Err = String;
 
@@ -160,6 +172,7 @@ impl FromStr for StoreUri {
 fn file(rest: &str) -> Result<StoreUri, String> {
     match rest.strip_prefix("//").unwrap_or(rest) {
         "" => Err("the path is missing; write file:/path/to/folder".to_owned()),
+        path if path.contains("?asOf=") => Err("asOf needs an s3:// bucket with versioning".to_owned()),
         path => Ok(StoreUri::File(path.into())),
     }
 }
@@ -212,6 +225,7 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
 
 fn s3(text: &str) -> Result<S3Store, String> {
     const FORM: &str = "write s3://bucket/prefix?region=…&endpoint=…";
+    const AS_OF: &str = "asOf is a time with its zone, such as 2026-03-01T09:30:00Z";
     let (_, authority, path, options) = split(text).ok_or(FORM)?;
     let (key, bucket) = match authority.rsplit_once('@') {
         Some((key, bucket)) => (Some(key), bucket),
@@ -248,11 +262,12 @@ fn s3(text: &str) -> Result<S3Store, String> {
             ("checksum", "crc64nvme") => store.checksum = Some(ChecksumKind::Crc64Nvme),
             ("checksum", "sha256") => store.checksum = Some(ChecksumKind::Sha256),
             ("checksum", "none") => store.checksum = Some(ChecksumKind::None),
+            ("asOf", _) => store.as_of = Some(value.parse().map_err(|_| AS_OF)?),
             ("checksum", _) => return Err("checksum is crc64nvme, sha256 or none".to_owned()),
             _ => {
                 return Err(format!(
                     "unknown option {name:?}; known are region, endpoint, pathStyle, caFile, credentialsFile, profile, \
-                     proxy, conditions, checksum"
+                     proxy, conditions, checksum, asOf"
                 ));
             }
         }
@@ -454,6 +469,7 @@ mod tests {
             proxy: Some("http://u:p%40w@proxy:3128".into()),
             conditions: Conditions::Warn,
             checksum: None,
+            as_of: None,
         };
         assert_eq!(text.parse(), Ok(StoreUri::S3(due)));
     }
@@ -505,6 +521,9 @@ mod tests {
             ("s3://b?proxy=proxy:3128", "write proxy=http://host:port"),
             ("gs://b?proxy=http://h:port", "write proxy=http://host:port"),
             ("az://c?proxy=socks5://h:1", "write proxy=http://host:port"),
+            ("s3://b?asOf=2026-03-01T09:30:00", "with its zone"),
+            ("gs://b?asOf=2026-03-01T09:30:00Z", "unknown option"),
+            ("file:/a?asOf=2026-03-01T09:30:00Z", "s3://"),
             ("s3://id@b", "KEYID:SECRET"),
             ("s3://b?region=%2", "%25"),
             ("gs://", "the bucket is missing"),

@@ -52,7 +52,8 @@ impl CatalogName {
         format!("{FOLDER}{:08x}-{:016x}", self.recoveries, self.index)
     }
 
-    fn parse(key: &str) -> Option<CatalogName> {
+    /// Reads a key; `None` if it is not that of a catalog.
+    pub fn parse(key: &str) -> Option<CatalogName> {
         let (recoveries, index) = key.strip_prefix(FOLDER)?.split_once('-')?;
         let name = CatalogName {
             recoveries: u64::from_str_radix(recoveries, 16).ok()?,
@@ -79,7 +80,8 @@ pub async fn read<T: DeserializeOwned>(objects: &dyn Objects, name: CatalogName)
     open(&name.key(), &objects.get(&name.key()).await?)
 }
 
-fn open<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, StoreError> {
+/// Like [`read`], for bytes that were read already.
+pub fn open<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, StoreError> {
     let Version { version } = json_record::open(KIND, key, bytes)?;
     if version != VERSION {
         let detail =

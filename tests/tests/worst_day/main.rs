@@ -5,4 +5,5 @@ mod health;
 mod rights;
 mod shop;
 mod stolen_api_key;
+mod stolen_bucket_key;
 mod without_daemon;

@@ -9,6 +9,7 @@ mod check;
 mod damage;
 #[cfg(test)]
 mod golden;
+pub mod history;
 pub mod look;
 pub mod plan;
 mod reading;

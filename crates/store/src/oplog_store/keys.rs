@@ -35,6 +35,18 @@ pub fn slice(folder: &str, previous: Optime) -> String {
     format!("{folder}{}", position(previous))
 }
 
+/// The directory of a slice, and the second of its predecessor. `None` for the key of any other object.
+pub fn second_of_slice(key: &str) -> Option<(&str, u32)> {
+    let (directory, name) = key.split_at(key.rfind('/')? + 1);
+    let second = (parse_position(name)?.ts.0 >> 32) as u32;
+    (directory.rsplit('/').nth(2) == Some("oplog")).then_some((directory, second))
+}
+
+/// A name that sorts before the slices from this second on, and after all earlier ones.
+pub fn slices_from(directory: &str, second: u32) -> String {
+    format!("{directory}{second:08x}")
+}
+
 /// The manifest of this number.
 pub fn manifest(folder: &str, number: u64) -> String {
     format!("{folder}manifest/{number:016x}")

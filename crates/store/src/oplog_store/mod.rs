@@ -34,6 +34,7 @@ use crate::objects::{Objects, StoreError};
 pub use crate::slice_error::SliceError;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
+pub(crate) use keys::{second_of_slice, slices_from};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
 pub use select::Selection;

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::{Blocking, Host, real};
-use headwater_model::store_uri::{AzureStore, ChecksumKind, Conditions, GoogleStore, S3Store};
+use headwater_model::store_uri::{AzureStore, ChecksumKind, Conditions, GoogleStore, S3Store, StoreUri};
+use jiff::Timestamp;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::HttpConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use super::client::{Connector, is_plain};
-use super::{BucketObjects, credentials};
+use super::{BucketObjects, S3Bucket, credentials};
 use crate::backend::open::Access;
 use crate::backend::probe;
 use crate::objects::{Objects, StoreError};
@@ -35,10 +37,58 @@ pub struct OpenedBucket {
 
 /// Opens a bucket of a service with the S3 API. For writing, it checks that the bucket is writable and honours conditions.
 pub async fn amazon(place: &S3Store, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
-    let (wanted, blocking) = (place.clone(), host.blocking.clone());
-    let client = move || amazon_client(&wanted, blocking);
-    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
+    let bucket = S3Bucket::connect(place, host).await?;
+    let opened = match place.as_of {
+        Some(at) => opened_as_of(bucket, at, access, host).await,
+        None => opened(host, access, &place.prefix, place.conditions, || Ok(bucket.store)).await,
+    };
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
+}
+
+impl S3Bucket {
+    /// Makes no request yet.
+    pub async fn connect(place: &S3Store, host: &Host) -> Result<S3Bucket, StoreError> {
+        real::use_ring();
+        let (wanted, blocking) = (place.clone(), host.blocking.clone());
+        host.blocking(move || amazon_client(&wanted, blocking)).await
+    }
+}
+
+async fn opened_as_of(
+    bucket: S3Bucket,
+    at: Timestamp,
+    access: Access,
+    host: &Host,
+) -> Result<OpenedBucket, StoreError> {
+    if access == Access::Write {
+        let detail =
+            "with asOf it can only be read: `headwater store copy` makes a store of it that takes backups again";
+        return Err(StoreError::refused(&bucket.shown, detail));
+    }
+    // The listing would mix several moments of a bucket that is still written.
+    if at.as_millisecond() > host.clock.now_ms() {
+        return Err(StoreError::refused(
+            &bucket.shown,
+            format!("asOf={at} is in the future"),
+        ));
+    }
+    let objects = BucketObjects {
+        past: Some(bucket.objects_at(at).await?),
+        store: Arc::new(bucket.store),
+        prefix: bucket.prefix,
+        looks_first: false,
+    };
+    Ok(OpenedBucket {
+        objects: Arc::new(objects),
+        lacks_conditions: false,
+    })
+}
+
+fn with_slash(prefix: &str) -> String {
+    match prefix {
+        "" => String::new(),
+        prefix => format!("{prefix}/"),
+    }
 }
 
 /// Opens a bucket of Google Cloud Storage in the same way.
@@ -66,14 +116,11 @@ async fn opened<C: ObjectStore>(
 ) -> Result<OpenedBucket, StoreError> {
     real::use_ring();
     let store = host.blocking(client).await?;
-    let prefix = match prefix {
-        "" => String::new(),
-        prefix => format!("{prefix}/"),
-    };
     let objects = BucketObjects {
         store: Arc::new(store),
-        prefix,
+        prefix: with_slash(prefix),
         looks_first: false,
+        past: None,
     };
     let probed = match access {
         Access::Write => probe::conditions(&objects, host).await,
@@ -170,7 +217,7 @@ fn with_bucket(endpoint: &str, bucket: &str) -> Result<String, String> {
     }
 }
 
-fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {
+fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucket, StoreError> {
     let shown = format!("s3://{}", place.bucket);
     let failed = |detail: String| StoreError::refused(&shown, detail);
     let mut builder = AmazonS3Builder::from_env()
@@ -214,8 +261,14 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<impl Ob
     let connector = Connector::new(endpoint.as_deref(), place.ca_file.as_deref(), place.proxy.as_deref());
     let connector = connector.map_err(failed)?;
     builder = builder.with_client_options(connector.options());
+    let http = connector.connect(&connector.options());
     let built = builder.with_http_connector(connector).build();
-    built.map_err(|e| failed(e.to_string()))
+    Ok(S3Bucket {
+        store: built.map_err(|e| failed(e.to_string()))?,
+        http: http.map_err(|e| failed(e.to_string()))?,
+        prefix: with_slash(&place.prefix),
+        shown: StoreUri::S3(place.clone()).to_string(),
+    })
 }
 
 fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {

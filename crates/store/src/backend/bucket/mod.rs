@@ -13,7 +13,10 @@
 mod client;
 mod connect;
 mod credentials;
+mod s3;
+mod versions;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +27,12 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
+use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
 use client::{BODY_MAX_BYTES, innermost, is_of_certificate};
 pub use connect::{OpenedBucket, amazon, azure, google};
+pub use s3::S3Bucket;
+pub use versions::{Histories, Version, VersionListing};
 
 use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
 
@@ -53,12 +58,26 @@ pub struct BucketObjects {
     /// Whether `put_new` checks for the object and then writes, for a service without conditions: safe only with a
     /// single daemon.
     looks_first: bool,
+    /// For a bucket that is read as of a time: the version and the length of each object that it had then.
+    past: Option<BTreeMap<String, (String, u64)>>,
 }
 
 impl BucketObjects {
     fn path(&self, key: &str) -> Result<Path, StoreError> {
         check_key(key)?;
         Path::parse(format!("{}{key}", self.prefix)).map_err(|e| StoreError::refused(key, e))
+    }
+
+    /// The version to read, with its length; `None` for the current one.
+    fn version(&self, key: &str) -> Result<Option<&(String, u64)>, StoreError> {
+        let found = self.past.as_ref().map(|past| past.get(key));
+        found
+            .map(|version| version.ok_or_else(|| StoreError::NotFound(key.to_owned())))
+            .transpose()
+    }
+
+    fn reading(&self, key: &str) -> Result<GetOptions, StoreError> {
+        Ok(GetOptions::new().with_version(self.version(key)?.map(|(id, _)| id)))
     }
 
     async fn put_in_parts(&self, path: &Path, bytes: Bytes) -> Result<(), Error> {
@@ -77,7 +96,11 @@ impl BucketObjects {
     }
 
     async fn read(&self, key: &str, path: &Path) -> Result<Bytes, StoreError> {
-        let found = self.store.get(path).await.map_err(|e| failure(key, &e))?;
+        let found = self
+            .store
+            .get_opts(path, self.reading(key)?)
+            .await
+            .map_err(|e| failure(key, &e))?;
         let size = found.meta.size;
         let bytes = found.bytes().await.map_err(|e| failure(key, &e))?;
         if bytes.len() as u64 == size {
@@ -95,7 +118,9 @@ impl BucketObjects {
                 false => Err(outside(key, &range, size)),
             };
         }
-        let error = match self.store.get_range(path, range.clone()).await {
+        let options = self.reading(key)?.with_range(Some(range.clone()));
+        let read = async { self.store.get_opts(path, options).await?.bytes().await };
+        let error = match read.await {
             Ok(bytes) if bytes.len() as u64 == range.end - range.start => return Ok(bytes),
             Ok(bytes) => StoreError::unavailable(
                 key,
@@ -114,6 +139,14 @@ impl BucketObjects {
     }
 
     async fn list_prefix(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        if let Some(past) = &self.past {
+            let below = past
+                .range(prefix.to_owned()..)
+                .take_while(|(key, _)| key.starts_with(prefix));
+            return Ok(below
+                .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
+                .collect());
+        }
         // The crate lists whole folders; other objects in this one are ignored.
         let folder = prefix.rsplit_once('/').map_or("", |(folder, _)| folder);
         let folder = Path::parse(format!("{}{folder}", self.prefix)).map_err(|e| StoreError::refused(prefix, e))?;
@@ -131,6 +164,9 @@ impl BucketObjects {
     }
 
     async fn head(&self, key: &str, path: &Path) -> Result<u64, StoreError> {
+        if let Some((_, size)) = self.version(key)? {
+            return Ok(*size);
+        }
         Ok(self.store.head(path).await.map_err(|e| failure(key, &e))?.size)
     }
 }

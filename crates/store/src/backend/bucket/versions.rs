@@ -1,0 +1,284 @@
+//! The versions of a bucket's objects, and which of them were current at a point in time.
+//!
+//! The write orders make every point in time look like a crash, which readers of a store handle.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use jiff::Timestamp;
+use object_store::signer::{Method, SignedUrlOptions, Url};
+use serde::Deserialize;
+
+use super::again;
+use super::s3::{S3Bucket, needing};
+use crate::objects::{StoreError, check_key};
+use crate::oplog_store::{second_of_slice, slices_from};
+
+/// The most versions that S3 returns for one request.
+const PAGE: u32 = 1000;
+/// Enough for all versions of one slice: the slice, its delete marker, and some of an intruder.
+const PROBE: u32 = 16;
+
+/// One version of an object, or a delete marker.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Version {
+    /// The key of the object.
+    pub key: String,
+    pub(super) version_id: String,
+    /// When it was written, by the clock of the service.
+    pub last_modified: Timestamp,
+    /// Its length in bytes; `None` for a delete marker.
+    pub size: Option<u64>,
+}
+
+/// The versions of each key, the newest first.
+pub type Histories = BTreeMap<String, Vec<Version>>;
+
+/// A response. Versions and delete markers alternate, and their order decides where a service gives whole seconds.
+#[derive(Deserialize)]
+struct Page {
+    #[serde(rename = "$value")]
+    elements: Vec<Element>,
+}
+
+#[derive(Deserialize)]
+enum Element {
+    Version(Version),
+    DeleteMarker(Version),
+    IsTruncated(bool),
+    NextKeyMarker(String),
+    NextVersionIdMarker(String),
+    #[serde(other)]
+    Other,
+}
+
+/// Where a page starts. It takes both parts, since a page can end among the versions of one key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Marker {
+    key: String,
+    version: String,
+}
+
+impl Page {
+    /// Adds the versions below `prefix`, without the keys that no store has. Returns the start of the next page.
+    fn add_to(self, histories: &mut Histories, prefix: &str) -> Option<Marker> {
+        let (mut next, mut continues) = (Marker::default(), false);
+        let mut add = |version: Version| {
+            if let Some(key) = decoded(&version.key)
+                .strip_prefix(prefix)
+                .filter(|key| check_key(key).is_ok())
+            {
+                let history = histories.entry(key.to_owned()).or_default();
+                let place = history.partition_point(|known| known.last_modified >= version.last_modified);
+                history.insert(
+                    place,
+                    Version {
+                        key: key.to_owned(),
+                        ..version
+                    },
+                );
+            }
+        };
+        for element in self.elements {
+            match element {
+                Element::Version(version) => add(version),
+                Element::DeleteMarker(marker) => add(Version { size: None, ..marker }),
+                Element::IsTruncated(is) => continues = is,
+                Element::NextKeyMarker(key) => next.key = decoded(&key),
+                Element::NextVersionIdMarker(version) => next.version = version,
+                Element::Other => {}
+            }
+        }
+        continues.then_some(next)
+    }
+}
+
+/// Keys are listed encoded, since a control character in one of them would make the XML of the whole page invalid.
+fn decoded(key: &str) -> String {
+    let url = Url::parse(&format!("s3:?key={key}")).ok();
+    url.and_then(|url| Some(url.query_pairs().next()?.1.into_owned()))
+        .unwrap_or_default()
+}
+
+fn current(history: &[Version], at: Timestamp) -> Option<&Version> {
+    history.iter().find(|version| version.last_modified <= at)
+}
+
+/// The directory and the second of an oplog slice that had been deleted by `at`.
+fn deleted_slice(history: &[Version], at: Timestamp) -> Option<(&str, u32)> {
+    second_of_slice(&current(history, at).filter(|version| version.size.is_none())?.key)
+}
+
+/// Lists versions page by page.
+///
+/// Merged oplog slices leave millions of versions a month. Slices are deleted oldest first, so a binary search finds the
+/// last one that had been deleted by `at`, and the listing continues there.
+pub struct VersionListing {
+    pub(super) bucket: S3Bucket,
+    prefix: String,
+    pub(super) at: Timestamp,
+    next: Option<Marker>,
+    /// The last key of the last page, which may have more versions.
+    pending: Histories,
+}
+
+impl VersionListing {
+    /// The next keys, each with all its versions; `None` at the end. After an error it can be called again.
+    pub async fn next_page(&mut self) -> Result<Option<Histories>, StoreError> {
+        let Some(from) = &self.next else { return Ok(None) };
+        let mut histories = self.pending.clone();
+        let mut next = self.page(from, PAGE, &mut histories).await?;
+        if next.as_ref().is_some_and(|next| next == from || next.key.is_empty()) {
+            return Err(StoreError::refused(
+                &self.bucket.shown,
+                "its listing of versions does not advance",
+            ));
+        }
+        let mut pending = next.as_ref().and_then(|_| histories.pop_last());
+        if let Some((directory, second)) = pending
+            .as_ref()
+            .and_then(|(_, history)| deleted_slice(history, self.at))
+        {
+            let last = self.last_deleted(directory, second).await?;
+            if last > second {
+                (next, pending) = (Some(self.marker(directory, last)), None);
+            }
+        }
+        (self.next, self.pending) = (next, pending.into_iter().collect());
+        Ok(Some(histories))
+    }
+
+    async fn last_deleted(&self, directory: &str, mut deleted: u32) -> Result<u32, StoreError> {
+        let mut beyond = u32::MAX;
+        while beyond - deleted > 1 {
+            let (middle, mut found) = (deleted.midpoint(beyond), Histories::new());
+            self.page(&self.marker(directory, middle), PROBE, &mut found).await?;
+            match found
+                .values()
+                .next()
+                .and_then(|history| deleted_slice(history, self.at))
+            {
+                Some((within, second)) if within == directory && second >= middle => deleted = middle,
+                _ => beyond = middle,
+            }
+        }
+        Ok(deleted)
+    }
+
+    fn marker(&self, directory: &str, second: u32) -> Marker {
+        Marker {
+            key: format!("{}{}", self.bucket.prefix, slices_from(directory, second)),
+            version: String::new(),
+        }
+    }
+
+    async fn page(&self, from: &Marker, most: u32, into: &mut Histories) -> Result<Option<Marker>, StoreError> {
+        let most = most.to_string();
+        let mut query = vec![
+            ("encoding-type", "url"),
+            ("max-keys", most.as_str()),
+            ("prefix", self.prefix.as_str()),
+            ("key-marker", from.key.as_str()),
+            ("version-id-marker", from.version.as_str()),
+        ];
+        query.retain(|(_, value)| !value.is_empty());
+        query.push(("versions", ""));
+        let page: Page = self
+            .bucket
+            .document(None, &query)
+            .await
+            .map_err(needing("s3:ListBucketVersions"))?;
+        Ok(page.add_to(into, &self.bucket.prefix))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Versioning {
+    status: Option<String>,
+}
+
+impl S3Bucket {
+    /// Rejects a bucket that never had versioning. One in which it is suspended still has the versions from before.
+    pub async fn require_versions(&self) -> Result<(), StoreError> {
+        let found = self.document(None, &[("versioning", "")]).await;
+        let Versioning { status } = found.map_err(needing("s3:GetBucketVersioning"))?;
+        let detail = "the bucket has no versioning, so it has not kept what was deleted or overwritten";
+        status.map(drop).ok_or_else(|| StoreError::refused(&self.shown, detail))
+    }
+
+    /// The versions of the keys that begin with `prefix`. Oplog slices that had been deleted by `at` may be left out.
+    pub fn versions(&self, prefix: &str, at: Timestamp) -> VersionListing {
+        VersionListing {
+            bucket: self.clone(),
+            prefix: format!("{}{prefix}", self.prefix),
+            at,
+            next: Some(Marker::default()),
+            pending: Histories::new(),
+        }
+    }
+
+    /// Reads one version.
+    pub async fn read(&self, version: &Version) -> Result<Bytes, StoreError> {
+        let options = SignedUrlOptions::new().with_query([("versionId", &version.version_id)]);
+        let read = again(|| self.send(Method::GET, Some(&version.key), &options, "").boxed()).await;
+        read.map_err(needing("s3:GetObjectVersion"))
+    }
+
+    /// The version and the length of each object that existed at a time.
+    pub(super) async fn objects_at(&self, at: Timestamp) -> Result<BTreeMap<String, (String, u64)>, StoreError> {
+        self.require_versions().await?;
+        let (mut listing, mut objects) = (self.versions("", at), BTreeMap::new());
+        while let Some(histories) = listing.next_page().await? {
+            objects.extend(histories.into_iter().filter_map(|(key, history)| {
+                let version = current(&history, at)?;
+                Some((key, (version.version_id.clone(), version.size?)))
+            }));
+        }
+        Ok(objects)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn within_one_second_the_order_of_the_listing_decides() {
+        let entry = |kind: &str, key: &str, id: &str, second: u8| {
+            format!(
+                "<{kind}><Key>{key}</Key><VersionId>{id}</VersionId><Owner><ID>o</ID></Owner><Size>0</Size>\
+                 <LastModified>1970-01-01T00:00:0{second}.000Z</LastModified></{kind}>"
+            )
+        };
+        let entries = [
+            entry("Version", "p%2Fa", "again", 3),
+            entry("DeleteMarker", "p%2Fa", "gone", 3),
+            entry("DeleteMarker", "p%2Fa", "deleted", 2),
+            entry("Version", "p%2Fa", "first", 2),
+            entry("Version", "p/read+me%01", "note", 1),
+        ];
+        let text = format!(
+            "<R><Name>b</Name><KeyMarker/><IsTruncated>true</IsTruncated><NextKeyMarker>p/read+me%01</NextKeyMarker>\
+             <NextVersionIdMarker>note</NextVersionIdMarker>{}</R>",
+            entries.concat()
+        );
+        let mut histories = Histories::new();
+        let next = quick_xml::de::from_str::<Page>(&text)
+            .unwrap()
+            .add_to(&mut histories, "p/")
+            .unwrap();
+        assert_eq!(
+            (next.key.as_str(), next.version.as_str(), histories.len()),
+            ("p/read me\u{1}", "note", 1)
+        );
+        let at =
+            |second| current(&histories["a"], Timestamp::constant(second, 0)).map(|v| (v.version_id.as_str(), v.size));
+        assert_eq!(
+            [1, 2, 3].map(at),
+            [None, Some(("deleted", None)), Some(("again", Some(0)))]
+        );
+    }
+}

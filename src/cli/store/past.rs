@@ -1,0 +1,146 @@
+//! `headwater store history` and `store copy`: the way back after objects of a versioned bucket were deleted or overwritten.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_backup::recovery::history::{self, PastCatalog};
+use headwater_backup::store_move::PastCopy;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_config::keys::{ENCRYPTION_MASTER_KEY_FILE, STORE_URI};
+use headwater_host::Host;
+use headwater_model::StoreUri;
+use headwater_store::backend::bucket::S3Bucket;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::failure_of;
+use crate::cli::{daemon, typed};
+use crate::master_keys;
+use crate::node::places;
+use crate::output::{Format, table};
+use crate::recover::store_fault;
+
+/// List the catalogs that a versioned bucket has had.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater store history --store s3://backups/prod --master-key-file master.keys
+  headwater store history --store 's3://backups/prod?asOf=2026-03-01T09:30:00Z' --limit 100\n")]
+pub struct History {
+    /// Bucket of the backups; with asOf=TIME the list begins at that time
+    #[arg(long, value_name = "URI")]
+    store: Option<String>,
+    /// Settings file of the daemons, where the bucket and the master keys are named
+    #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
+    config: Option<PathBuf>,
+    /// File with the master keys of that time, if deployments are encrypted
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<String>,
+    /// Number of catalogs, from the newest on
+    #[arg(long, value_name = "N", default_value = "20")]
+    limit: NonZeroU16,
+}
+
+impl History {
+    pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
+        let flags = [
+            (STORE_URI, "--store", self.store),
+            (ENCRYPTION_MASTER_KEY_FILE, "--master-key-file", self.master_key_file),
+        ];
+        let settings = daemon::settings(flags, self.config.as_deref())?;
+        let StoreUri::S3(place) = &settings.store else {
+            let failure = Failure::new(
+                Exit::Usage,
+                format!("Headwater cannot read earlier versions of {}", settings.store),
+            );
+            return Err(failure.help("give a bucket with versioning: --store s3://BUCKET/PREFIX"));
+        };
+        let bucket = S3Bucket::connect(place, host).await.map_err(store_fault)?;
+        let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
+        let until = place.as_of.unwrap_or(Timestamp::MAX);
+        let found = history::catalogs(&bucket, &keyring, until, self.limit.get().into()).await;
+        format.print(&found.map_err(store_fault)?, |found| listed(found))
+    }
+}
+
+fn listed(catalogs: &[PastCatalog]) -> String {
+    let number = |count: Option<usize>| count.map_or_else(|| "?".to_owned(), |count| count.to_string());
+    let row = |past: &PastCatalog| {
+        let removed = past.removed.map_or_else(|| "-".to_owned(), |at| format!("{at:.3}"));
+        vec![
+            format!("{:.3}", past.written),
+            number(past.deployments),
+            number(past.snapshots),
+            removed,
+        ]
+    };
+    let header = ["written", "deployments", "snapshots", "deleted or overwritten"];
+    let mut lines = vec![table(
+        &header,
+        catalogs.iter().map(row).collect(),
+        "The bucket has no version of a catalog.",
+    )];
+    let problems: BTreeSet<_> = catalogs.iter().filter_map(|past| past.problem.as_ref()).collect();
+    lines.extend(problems.into_iter().map(|problem| format!("?: {problem}")));
+    if !catalogs.is_empty() {
+        lines.push("next: add asOf=TIME to the URI, with a time before the loss; `headwater cluster recover --dry-run` checks it".to_owned());
+    }
+    lines.join("\n")
+}
+
+/// Copy a versioned bucket as it was at a time into an empty storage.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater store copy --store 's3://backups/prod?asOf=2026-03-01T09:30:00Z' --to s3://backups/prod-2\n")]
+pub struct CopyStore {
+    /// Bucket of the backups, with asOf=TIME; it is only read
+    #[arg(long, value_name = "URI")]
+    store: Option<String>,
+    /// Settings file that names separate stores of oplog and sync slices, which are copied too
+    #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
+    config: Option<PathBuf>,
+    /// Empty storage of any kind; after an interruption the same command continues
+    #[arg(long, value_name = "URI")]
+    to: StoreUri,
+    /// Show what would be copied, and copy nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct CopyReport {
+    /// Whether the copy was made, or only planned.
+    done: bool,
+    objects: usize,
+    bytes: u64,
+}
+
+impl CopyStore {
+    pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
+        let settings = daemon::settings([(STORE_URI, "--store", self.store)], self.config.as_deref())?;
+        let copy = PastCopy::inspect(host, &places(&settings), &self.to)
+            .await
+            .map_err(failure_of)?;
+        let plan = copy.plan().await.map_err(failure_of)?;
+        if !self.dry_run {
+            copy.carry_out(&plan).await.map_err(failure_of)?;
+        }
+        let report = CopyReport {
+            done: !self.dry_run,
+            objects: plan.copy.len(),
+            bytes: plan.bytes(),
+        };
+        format.print(&report, |report| {
+            let amount = format!("{} objects, {} MB", report.objects, report.bytes / 1_000_000);
+            match report.done {
+                true => format!(
+                    "{amount} copied to {}\nnext: `headwater cluster recover` with that store",
+                    self.to
+                ),
+                false => format!("{amount} to be copied to {}", self.to),
+            }
+        })
+    }
+}
