@@ -18,6 +18,7 @@ use crate::records::holds::Hold;
 use crate::records::integrity::{CheckKind, CheckProgress, Damage, RepairedImage, ScrubCycle};
 use crate::records::keys::Key;
 use crate::records::levels::Level;
+use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ImageRef;
 pub use crate::records::response::{RefusalKind, Response};
@@ -60,8 +61,6 @@ pub enum Command {
     },
     /// Removes a deployment with its replica sets and snapshots; its running restores fail.
     RemoveDeployment { name: DeploymentName },
-    /// Changes the trash; see [`crate::trash`].
-    Trash(TrashCommand),
     /// Starts or stops the backup of a deployment.
     SetDeploymentActive {
         name: DeploymentName,
@@ -614,6 +613,10 @@ pub enum Command {
         /// The entry before it, and the reason for users.
         stop: Option<(Optime, String)>,
     },
+    /// Changes the trash; see [`crate::trash`].
+    Trash(TrashCommand),
+    /// Replaces what is known of the object locks of the stores.
+    RecordLocks(Vec<StoreLocks>),
 }
 
 impl Command {
@@ -623,7 +626,9 @@ impl Command {
         match self {
             // Every node can read it by the time it is planned.
             Command::RaiseLevel { .. } => Level::FIRST,
-            Command::Trash(_) | Command::AddDeployment { directory: Some(_), .. } => Level::THIRD,
+            Command::Trash(_) | Command::RecordLocks(_) | Command::AddDeployment { directory: Some(_), .. } => {
+                Level::THIRD
+            }
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }

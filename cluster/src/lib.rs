@@ -49,6 +49,7 @@ pub use records::holds::{Hold, HoldCause, Holds};
 pub use records::keys::Key;
 pub use records::leases::Lease;
 pub use records::levels::{Level, Program};
+pub use records::locks::StoreLocks;
 pub use records::nodes::{NodeId, NodeRecord};
 pub use records::replica_sets::{ImageRef, ReplicaSet};
 pub use records::response::{RefusalKind, Response};

@@ -20,6 +20,7 @@ use crate::records::integrity::Integrity;
 use crate::records::keys::Key;
 use crate::records::leases::Lease;
 use crate::records::levels::Level;
+use crate::records::locks::StoreLocks;
 use crate::records::nodes::{NodeId, NodeRecord};
 use crate::records::replica_sets::ReplicaSet;
 use crate::records::restores::Restore;
@@ -91,6 +92,9 @@ pub struct State {
     /// How long they wait.
     #[serde(default, skip_serializing_if = "Deletions::is_unused")]
     pub deletions: Deletions,
+    /// The stores whose object locks are extended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub locks: Vec<StoreLocks>,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

@@ -113,6 +113,11 @@ pub const STORE_DELETION_DELAY: Key = Key {
     path: "store.deletionDelay",
     meaning: "time for which a deletion can be taken back, the same for all nodes; empty leaves it as it is, 7d in a new cluster",
 };
+/// Whether object locks are extended.
+pub const STORE_EXTEND_LOCKS: Key = Key {
+    path: "store.extendLocks",
+    meaning: "on: extend the object locks of all backups by the default retention of the S3 bucket; the same for all nodes",
+};
 /// How often snapshots are taken.
 pub const SNAPSHOTS_INTERVAL: Key = Key {
     path: "snapshots.interval",
@@ -255,7 +260,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 41] = [
+pub const KEYS: [Key; 42] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -269,6 +274,7 @@ pub const KEYS: [Key; 41] = [
     STORE_OPLOG_URI,
     STORE_SYNC_URI,
     STORE_DELETION_DELAY,
+    STORE_EXTEND_LOCKS,
     ENCRYPTION_MASTER_KEY_FILE,
     ENCRYPTION_MASTER_KEY_COMMAND,
     ENCRYPTION_MASTER_KEY,

@@ -49,6 +49,8 @@ pub struct Settings {
     pub sync_store: Option<StoreUri>,
     /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
     pub deletion_delay_seconds: Option<u64>,
+    /// Whether the object locks in the stores of blocks and oplog are extended.
+    pub extend_locks: bool,
     /// Where master keys come from; `None` if there are none.
     pub master_keys: Option<MasterKeySource>,
     /// Whether a new deployment is encrypted if the command that adds it does not say so.
@@ -198,6 +200,7 @@ impl Settings {
                 "" => Ok(None),
                 text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
             })?,
+            extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
             master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             snapshot_interval_seconds: lookup.get(

@@ -69,6 +69,15 @@ fn text(status: &StatusView) -> String {
     out.push_str(&versions(&status.replica_sets));
     out.push_str(&storage(&status.replica_sets));
     out.push_str(&comparisons(&status.replica_sets));
+    for locks in &status.locks {
+        out.push_str(&match &locks.until {
+            Some(until) => format!(
+                "\n{}: all backups are locked until {until} at least ({})",
+                locks.store, locks.mode
+            ),
+            None => format!("\n{}: not all backups are known to be locked", locks.store),
+        });
+    }
     for problem in unalerted_problems(status) {
         out.push_str(&format!("\nalert: {problem}"));
     }
@@ -296,6 +305,7 @@ mod tests {
             replica_sets: vec![samples::set()],
             alerts: alerts.iter().map(ToString::to_string).collect(),
             open_alerts,
+            locks: Vec::new(),
         }
     }
 

@@ -5,6 +5,7 @@ mod alert_monitor;
 mod catalog_writer;
 mod checkpoint_coordinator;
 mod feature_level;
+mod lock_keeper;
 pub(crate) mod scheduler;
 pub(crate) mod supervisor;
 mod trash_keeper;

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use actix::{Actor, Context};
 use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::node::locks::LockWork;
 use headwater_cluster::alerts::AlertInputs;
 use headwater_host::Lane;
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
+use crate::leader::lock_keeper::LockKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
 use crate::tree::{Child, Link, Place, Role, Steps, Subject, Supervised};
@@ -42,7 +44,15 @@ impl Supervised for LeaderSupervisor {
             place.supervise::<CatalogWriter>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
             place.supervise::<TrashKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
         ];
-        Ok(LeaderSupervisor(Steps::new(Children { _children }, place)))
+        let _lock_keeper = LockWork::is_needed(&node.ctx)
+            .then(|| place.supervise::<LockKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()));
+        Ok(LeaderSupervisor(Steps::new(
+            Children {
+                _children,
+                _lock_keeper,
+            },
+            place,
+        )))
     }
 
     fn steps(&mut self) -> &mut Steps<Children> {
@@ -52,6 +62,7 @@ impl Supervised for LeaderSupervisor {
 
 pub(crate) struct Children {
     _children: [Child; 6],
+    _lock_keeper: Option<Child>,
 }
 
 impl Work for Children {

@@ -65,6 +65,10 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         ),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
+        Command::RecordLocks(locks) => {
+            state.locks.clone_from(locks);
+            Ok(Response::Done)
+        }
         Command::SetDeploymentActive { name, active } => deployments::set_active(state, name, *active),
         Command::SetSnapshotInterval { name, seconds } => deployments::set_snapshot_interval(state, name, *seconds),
         Command::RegisterReplicaSet {

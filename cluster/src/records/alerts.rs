@@ -46,7 +46,7 @@ impl Alert {
 }
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 14] = [
+pub const KINDS: [(&str, &str); 15] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without help"),
@@ -68,6 +68,7 @@ pub const KINDS: [(&str, &str); 14] = [
         "the clocks of the source, the agent and the daemon differ",
     ),
     ("trash", "a deletion waits in the trash"),
+    ("lock_expiring", "the object locks of a store are not extended"),
     ("space_low", "a directory of a daemon is nearly full"),
     (
         "unknown_option",

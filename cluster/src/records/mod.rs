@@ -15,6 +15,7 @@ pub mod integrity;
 pub mod keys;
 pub mod leases;
 pub mod levels;
+pub mod locks;
 pub mod nodes;
 pub mod replica_sets;
 pub mod response;

@@ -209,6 +209,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             epoch: Epoch(1),
             stop: Some((at(9_001), "an unknown entry".to_owned())),
         },
+        Command::RecordLocks(vec![headwater_cluster::StoreLocks::default()]),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -290,10 +291,11 @@ fn name(command: &Command) -> &'static str {
         Command::RecordMembers { .. } => NAMES[65],
         Command::SetHeadStop { .. } => NAMES[66],
         Command::Trash(_) => NAMES[67],
+        Command::RecordLocks(_) => NAMES[68],
     }
 }
 
-pub const NAMES: [&str; 68] = [
+pub const NAMES: [&str; 69] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -362,4 +364,5 @@ pub const NAMES: [&str; 68] = [
     "RecordMembers",
     "SetHeadStop",
     "Trash",
+    "RecordLocks",
 ];

@@ -65,7 +65,7 @@ fn every_kind_of_command_succeeds_somewhere_and_is_refused_somewhere() {
             };
         }
     }
-    let add_key_only: BTreeSet<&str> = BTreeSet::from(["AddKey", "BeginAlert", "BeginAudit"]);
+    let add_key_only: BTreeSet<&str> = BTreeSet::from(["AddKey", "BeginAlert", "BeginAudit", "RecordLocks"]);
     assert_eq!(
         &BTreeSet::from(NAMES) - &refused,
         add_key_only,

@@ -1,8 +1,8 @@
 import type { AlertView } from "../../generated/api";
 
-const ABOUT_NODES = ["node_down", "space_low"];
+const ABOUT_CLUSTER = ["node_down", "space_low", "lock_expiring"];
 
 /** The deployment that an alert is about, if any. */
 export function deploymentOf({ kind, subject }: AlertView) {
-  return ABOUT_NODES.includes(kind) ? undefined : subject.split(/[:/]/)[0];
+  return ABOUT_CLUSTER.includes(kind) ? undefined : subject.split(/[:/]/)[0];
 }

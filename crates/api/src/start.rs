@@ -10,6 +10,7 @@ use headwater_actors::tree::Child;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::settings::{LossLimits, Tuning};
 use headwater_backup::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
+use headwater_backup::node::locks::lockable;
 use headwater_cluster::alerts::Thresholds;
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{Control, ControlError, Identity, Network, NodeId};
@@ -177,6 +178,11 @@ async fn enrol(
         .filter(|(_, other)| !options.bootstrap || other != address);
     tuning.seeds = others.map(|(id, _)| NodeId(id)).collect();
     let is_new = Identity::load(&env.disk).map_err(JoinError::Disk)?.is_none();
+    if settings.extend_locks {
+        let buckets = lockable(&env.host, &env.places, !is_new).await;
+        tuning.locked_buckets =
+            buckets.map_err(|reason| StartError::Rejected(format!("store.extendLocks is on, but {reason}")))?;
+    }
     // If the store has an owner, the first node has lost its disk and joins like any other.
     let begins = options.bootstrap
         && settings.join.first() == Some(address)

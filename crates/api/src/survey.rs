@@ -20,6 +20,7 @@ use headwater_cluster::{ReplicaSet, State};
 use headwater_model::{BackupState, DeploymentName, ReplicaSetId, server_version};
 use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::locks::LocksView;
 use headwater_restore::plan::ContiguousRange;
 use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
@@ -198,12 +199,19 @@ impl StatusViews {
         if control.leader().is_none() {
             messages.push(headwater_cluster::ControlError::NoLeader.to_string());
         }
+        let locks = state.locks.iter().map(|locks| LocksView {
+            store: locks.store.clone(),
+            mode: locks.mode.clone(),
+            days: locks.days,
+            until: locks.until_ms().map(headwater_cluster::times::rfc3339),
+        });
         Ok(Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             deployments,
             replica_sets: survey.sets.into_values().map(|(status, _)| status).collect(),
             alerts: messages,
             open_alerts,
+            locks: locks.collect(),
         })
     }
 

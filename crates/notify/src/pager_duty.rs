@@ -82,7 +82,7 @@ fn severity(kind: &str) -> &'static str {
         "damage" | "loss" => "critical",
         // Backups can be restored, but more slowly or with less certainty than they should.
         "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
-        | "unknown_option" | "trash" => "warning",
+        | "unknown_option" | "trash" | "lock_expiring" => "warning",
         TEST => "info",
         // What is written now is not backed up, or soon will not be.
         _ => "error",
@@ -196,6 +196,7 @@ mod tests {
             ("loss", "critical"),
             ("clocks_differ", "warning"),
             ("trash", "warning"),
+            ("lock_expiring", "warning"),
             ("space_low", "warning"),
             ("unknown_option", "warning"),
         ];

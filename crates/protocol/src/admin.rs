@@ -400,6 +400,9 @@ pub struct Status {
     /// The open alerts.
     #[serde(default)]
     pub open_alerts: Vec<crate::integrity::AlertView>,
+    /// The stores whose object locks are extended; empty without the setting `store.extendLocks`.
+    #[serde(default)]
+    pub locks: Vec<crate::locks::LocksView>,
 }
 
 /// The state of the backup of a deployment.

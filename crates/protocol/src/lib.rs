@@ -20,6 +20,7 @@ pub mod frame;
 pub mod integrity;
 pub mod internal;
 pub mod lists;
+pub mod locks;
 pub mod past;
 mod position;
 mod restores;

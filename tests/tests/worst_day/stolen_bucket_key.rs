@@ -11,8 +11,8 @@ use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::StoreError;
 use headwater_tests::s3::elements;
-use headwater_tests::{S3, TestEnvironment, until};
-use jiff::Timestamp;
+use headwater_tests::{Headwater, S3, TestEnvironment, until};
+use jiff::{SignedDuration, Timestamp};
 
 use crate::shop::{self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered};
 
@@ -183,4 +183,108 @@ async fn the_past_needs_versioning_and_is_listed_without_the_slices_that_were_me
         "the first page has 500 slices and 20 are needed, but {keys} were listed"
     );
     Ok(())
+}
+
+/// Gives the bucket a default retention, and starts the daemon again so that it sees that at once.
+async fn restart_with_rule(headwater: &mut Headwater, service: &S3, rule: Option<(&str, u32)>) -> Result<()> {
+    headwater.daemon()?.kill()?;
+    let rule = rule.map(|(mode, days)| {
+        format!("<Rule><DefaultRetention><Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule>")
+    });
+    let body = format!(
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{}</ObjectLockConfiguration>",
+        rule.unwrap_or_default()
+    );
+    let (status, answer) = service.request("PUT", "?object-lock=", &body).await?;
+    ensure!(status == 200, "{answer}");
+    headwater.start_daemon().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_are_set_and_extended_so_that_even_the_root_key_destroys_no_backup() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = tokio::try_join!(shop::source(&env), S3::start_versioned())?;
+    let store = with_policy(&env, &service, "Daemons").await?;
+    let extending = |headwater: Headwater| headwater.with_env("HEADWATER_STORE_EXTEND_LOCKS", "on");
+    for (option, reason) in [
+        (String::new(), "cannot lock objects in file:"),
+        (format!(" --store {store}"), "default retention"),
+    ] {
+        let new = extending(env.headwater()?);
+        let daemon = format!(
+            "daemon --dir {} --listen 127.0.0.1:{}{option}",
+            new.node_folder().display(),
+            new.port()
+        );
+        ends(&new, &daemon, 1, reason).await?;
+    }
+    let mut headwater = encrypting(&env).await?.with_store(&store);
+    protect(&mut headwater, &source, &[]).await?;
+    let (at, wanted) = (change(&headwater, &source).await?, held(&source).await?);
+    let objects = opened(&store).await?;
+    objects.put("garbage", "groomed".into()).await?;
+    objects.delete("garbage").await?;
+    for text in ["written", "overwritten"] {
+        objects.put("twice", text.into()).await?;
+    }
+
+    let mut headwater = extending(headwater);
+    let alert = "lock_expiring:s3://backups/prod";
+    restart_with_rule(&mut headwater, &service, None).await?;
+    headwater
+        .until(alert, &["status"], |status| {
+            status.to_string().contains(alert).then_some(())
+        })
+        .await?;
+    ends(
+        &headwater,
+        "status --check",
+        11,
+        "not all backups are known to be locked",
+    )
+    .await?;
+    // No locks yet, shorter ones in another mode, and longer ones.
+    for (mode, days) in [("COMPLIANCE", 1), ("GOVERNANCE", 3), ("COMPLIANCE", 2)] {
+        let earliest = Timestamp::now() + SignedDuration::from_secs(i64::from(days) * 86_400 - 1);
+        restart_with_rule(&mut headwater, &service, Some((mode, days))).await?;
+        let extended = headwater.until("the locks to be extended", &["status"], |status| {
+            let shown = status["locks"][0]["until"].as_str()?.parse::<Timestamp>().ok();
+            shown.filter(|_| status["locks"][0]["days"] == days && !status.to_string().contains(alert))
+        });
+        let shown = extended.await?;
+        ensure!(shown >= earliest, "{shown}");
+        for object in objects.list("").await? {
+            let (_, lock) = service
+                .request("GET", &format!("/prod/{}?retention=", object.key), "")
+                .await?;
+            let until = elements(&lock, "RetainUntilDate").concat().parse::<Timestamp>();
+            ensure!(
+                until.is_ok_and(|until| until >= shown) || objects.size(&object.key).await.is_err(),
+                "{}: {lock}",
+                object.key
+            );
+        }
+    }
+    let before = between().await;
+    drop(headwater);
+
+    let (_, versions) = service.request("GET", "?versions=", "").await?;
+    for (key, id) in elements(&versions, "Key")
+        .into_iter()
+        .zip(elements(&versions, "VersionId"))
+    {
+        let (status, answer) = service.request("DELETE", &format!("/{key}?versionId={id}"), "").await?;
+        let wrong = if status == 204 { "prod/twice" } else { "prod/garbage" };
+        ensure!(key != wrong, "{key}: {status} {answer}");
+        service.request("DELETE", &format!("/{key}"), "").await?;
+    }
+    ensure!(objects.list("").await?.is_empty());
+    let past = format!("{}&asOf={before}", with_policy(&env, &service, "Rescue").await?);
+    is_restored(
+        &env,
+        &encrypting(&env).await?,
+        &["--store", &past, "--at", &at],
+        &wanted,
+    )
+    .await
 }

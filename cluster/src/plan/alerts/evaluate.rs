@@ -11,6 +11,7 @@ use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
 use crate::records::holds::{Hold, HoldCause};
 use crate::records::integrity::CheckKind;
+use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::trash::TrashEntry;
 use crate::state::State;
@@ -172,6 +173,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
     found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));
+    found.extend(state.locks.iter().filter_map(|locks| lock_expiring(locks, now_ms)));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -336,6 +338,19 @@ fn in_trash(id: u64, entry: &TrashEntry) -> Trouble {
         since_ms: entry.by.as_ref().map(|by| by.at_ms),
         ..Trouble::new("trash", entry.name.to_string(), &text)
     }
+}
+
+fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Trouble> {
+    let end = locks.until_ms().map(|until| format!(" beyond {}", rfc3339(until)));
+    let text = format!(
+        "its object locks are not extended{}: {}",
+        end.unwrap_or_default(),
+        locks.trouble(now_ms)?
+    );
+    Some(Trouble {
+        id: format!("lock_expiring:{}", locks.store),
+        ..Trouble::new("lock_expiring", format!("store {}", locks.store), &text)
+    })
 }
 
 fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Trouble> {

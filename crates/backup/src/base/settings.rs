@@ -9,6 +9,7 @@ use headwater_cluster::placement::NodeTimeouts;
 use headwater_cluster::scrub::ScrubSchedule;
 use headwater_cluster::{NodeId, Program};
 use headwater_model::limits;
+use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::mongodb::BackingSet;
 use headwater_store::oplog_store::MergeSettings;
 use headwater_store::pack::groom;
@@ -47,6 +48,8 @@ pub struct Tuning {
     pub merge: MergeSettings,
     /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
     pub deletion_delay_s: Option<u64>,
+    /// The buckets whose object locks are extended.
+    pub locked_buckets: Vec<S3Bucket>,
     /// When packs are groomed.
     pub groom: GroomRules,
     /// Seconds between two rounds of maintenance, which trim the stored oplog and remove what nothing refers to.
@@ -103,6 +106,7 @@ impl Default for Tuning {
             backing_sets: Vec::new(),
             merge: MergeSettings::default(),
             deletion_delay_s: None,
+            locked_buckets: Vec::new(),
             groom: GroomRules::default(),
             maintenance_seconds: 60,
             scrub_schedule: ScrubSchedule::default(),

@@ -1,6 +1,7 @@
 //! What a node knows of other nodes, of agents and of its store, and how nodes call each other.
 
 pub mod agents;
+pub mod locks;
 pub mod rpc;
 pub mod sharding;
 pub mod sightings;

@@ -13,6 +13,7 @@
 mod client;
 mod connect;
 mod credentials;
+mod locks;
 mod s3;
 mod versions;
 
@@ -31,6 +32,7 @@ use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutP
 
 use client::{BODY_MAX_BYTES, innermost, is_of_certificate};
 pub use connect::{OpenedBucket, amazon, azure, google};
+pub use locks::{Extension, LockRule};
 pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
 
