@@ -141,6 +141,8 @@ enum Command {
     Versions(past::versions::Versions),
     /// Compare two points in time
     Diff(past::diff::Diff),
+    /// Take back selected changes at the source, and keep all others
+    Undo(past::undo::Undo),
     /// Return a collection at the source to an earlier state
     Rewind(past::rewind::Rewind),
     /// Restore data to any point in time
@@ -275,6 +277,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
         Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
         Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
+        Command::Undo(undo) => ask(global, undo, past::undo::Undo::run),
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => read(global, store, *restore, restore::Restore::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),

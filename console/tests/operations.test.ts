@@ -21,7 +21,7 @@ async function review(user: User, uri: string) {
   await user.next("Review");
 }
 
-/** Starts a rewind that removes 1100 documents. The server holds its first batch of 1000 until `ended` is called. */
+/** Starts a rewind that removes 1100 documents. The server holds its first batch until `ended` is called. */
 async function startHeldRewind(user: User, name: string) {
   const collection = shop.collection(name);
   await collection.insertOne({ _id: 0 });
@@ -39,7 +39,10 @@ async function startHeldRewind(user: User, name: string) {
   async function ended() {
     await eventually("the end of the rewind", async () => stops() > earlier);
     await release();
-    await eventually("the first batch", async () => (await collection.countDocuments()) === 101);
+    // This write waits for the transaction of that batch, which is aborted.
+    await collection.updateMany({ _id: { $gt: 0 } }, { $inc: { customer: 1 } });
+    await collection.updateMany({ _id: { $gt: 0 } }, { $inc: { customer: -1 } });
+    assert.equal(await collection.countDocuments(), 1101);
   }
   return { collection, ended };
 }

@@ -24,6 +24,7 @@ mod reading;
 mod restores;
 mod rewind;
 mod router;
+pub mod runs;
 mod schedule;
 mod server;
 mod snapshots;
@@ -32,6 +33,7 @@ mod start;
 mod status;
 mod survey;
 mod trash;
+mod undo;
 
 use std::sync::{Arc, Weak};
 

@@ -16,18 +16,18 @@ use headwater_protocol::past::{
 };
 use headwater_protocol::redact;
 use headwater_restore::naming::Namespaces;
-use headwater_restore::past::bursts::Bursts;
 use headwater_restore::past::listing::Listing;
 use headwater_restore::past::live::LiveDatabase;
 use headwater_restore::past::query::Query;
 use headwater_restore::past::scan::Scan;
-use headwater_restore::past::{Resumable, diff, namespace, source_diff, versions};
+use headwater_restore::past::selector::Selector;
+use headwater_restore::past::{Resumable, namespace, source_diff, versions};
 
 use crate::present::Presence;
 use crate::restores::Restores;
 use crate::snapshots::Snapshots;
 
-/// Reads the past, and rewinds to it.
+/// Reads the past, and takes changes back at the source.
 pub struct Past {
     pub(crate) ctx: NodeContext,
     pub(crate) past_reads: PastReads,
@@ -74,14 +74,17 @@ impl Past {
     }
 
     /// Searches the oplog for bursts of changes.
-    pub async fn changes(&self, name: &DeploymentName, request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
-        let (bursts, interest) = Bursts::new(&request)?;
+    pub async fn changes(&self, name: &DeploymentName, mut request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
+        let selector = Selector::new(&request.selection())?;
+        request.since = self.since(name, request.since.as_ref(), &selector.written_by)?;
         let options = request.options.clone();
         let subject = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
         answer(&self.past_reads, subject, &options, |reading, out| async move {
-            reading.changes(&request, bursts, &interest, &out).await
+            reading
+                .despite_grooms(|| reading.changes(&request, &selector, &out))
+                .await
         })
         .await
     }
@@ -94,7 +97,9 @@ impl Past {
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
         answer(&self.past_reads, subject, &options, |reading, out| async move {
-            reading.versions(&request, &collection, &key, &out).await
+            reading
+                .despite_grooms(|| reading.versions(&request, &collection, &key, &out))
+                .await
         })
         .await
     }
@@ -110,15 +115,14 @@ impl Past {
         };
         let subject = self.subject_until(name, &request.options, newer).await?;
         let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
-        answer(&self.past_reads, subject, &request.options, |reading, out| async move {
+        let options = request.options.clone();
+        answer(&self.past_reads, subject, &options, |reading, out| async move {
             if let Some(uri) = source {
                 let live = LiveDatabase::connect(&uri, is_cluster, "backup").await?;
                 let from = reading.open(&request.from, &names).await?;
                 return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
             }
-            let from = reading.open(&request.from, &names).await?;
-            let to = reading.open(&request.to, &names).await?;
-            diff::run(&names, &from, &to, request.show, &out).await
+            reading.diff(request, &names, &out).await
         })
         .await
     }
@@ -157,6 +161,20 @@ impl Past {
             _ => None,
         };
         Ok((subject, latest.and_then(|latest| present.behind(latest))))
+    }
+
+    /// The subject of a request that writes to the source.
+    pub(super) async fn subject_to_write(
+        &self,
+        name: &DeploymentName,
+        options: &ReadOptions,
+    ) -> Result<Subject, Refusal> {
+        if options.replica_set.is_some() && Names::of(&self.ctx.control.state(), name).is_some() {
+            return Err(Refusal::invalid(format!(
+                "{name} is a sharded cluster, which is written to as a whole; leave out the replica set"
+            )));
+        }
+        self.subject(name, options).await
     }
 
     pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {

@@ -1,22 +1,25 @@
-//! Rewinds a collection at the source. The order: the backup has caught up → plan → snapshot complete → first write.
+//! Rewinds a collection at the source. The order: the backup has caught up → plan → snapshot complete → run recorded → first write.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::base::archive::ArchiveStream;
-use headwater_backup::restores::Names;
 use headwater_backup::restores::past::answer::answer;
 use headwater_backup::restores::past::reading::{Reading, Subject};
 use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts, limits};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest};
+use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest, RewindView};
 use headwater_restore::naming::Namespaces;
-use headwater_restore::past::rewind::{LiveCollection, Rewind};
+use headwater_restore::past::live::LiveDatabase;
+use headwater_restore::past::rewind::{self, Rewind};
+use headwater_restore::past::runs::Run;
+use headwater_restore::past::writer::Session;
 use headwater_restore::past::{Lines, namespace};
 use tokio::time::{Instant, sleep};
 
 use crate::past::Past;
+use crate::runs::Author;
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -27,21 +30,18 @@ impl Past {
         self: &Arc<Self>,
         name: &DeploymentName,
         request: RewindRequest,
+        author: Author,
     ) -> Result<ArchiveStream, Refusal> {
         let collection = namespace(&request.namespace)?;
         if !request.only.iter().all(|operation| operation.is_of_document()) {
             return Err(Refusal::invalid("a rewind undoes only insert, update and delete"));
         }
-        if request.options.replica_set.is_some() && Names::of(&self.ctx.control.state(), name).is_some() {
-            return Err(Refusal::invalid(format!(
-                "{name} is a sharded cluster, which is rewound as a whole; leave out the replica set"
-            )));
-        }
         let options = request.options.clone();
-        let subject = self.subject(name, &options).await?;
+        let subject = self.subject_to_write(name, &options).await?;
         let (past, name) = (self.clone(), name.clone());
         answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
-            past.run_rewind(&name, collection, request, &reading, &out).await
+            past.run_rewind(&name, collection, request, author, &reading, &out)
+                .await
         })
         .await
     }
@@ -51,36 +51,64 @@ impl Past {
         name: &DeploymentName,
         namespace: Namespace,
         request: RewindRequest,
+        author: Author,
         reading: &Reading,
         out: &Lines,
     ) -> Result<(), Refusal> {
-        let live = LiveCollection::connect(&request.uri, reading.subject.is_cluster(), namespace.clone()).await?;
-        let uuid = live.uuid().await?;
-        let subject = self.caught_up(name, &request.options, live.last_write().await?).await?;
+        let live = LiveDatabase::connect(&request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        let uuid = live.uuid(&namespace).await?;
+        let reading = reading.of(self
+            .caught_up(name, &request.options, live.last_write(&namespace).await?)
+            .await?);
         let names = Namespaces::One(namespace.clone());
-        let rewind = Rewind {
-            namespace,
-            wanted: reading.open_of(&subject, &request.to, &names, None).await?,
-            keep_newer: match &request.keep_newer {
-                Some(at) => Some(reading.open_of(&subject, at, &names, None).await?),
-                None => None,
-            },
-            present: reading.open_of(&subject, &At::Latest, &names, None).await?,
-            only: request.only,
-        };
-        for remark in rewind.check(uuid).await? {
-            out.remark(remark).await?;
+        let planned = reading.despite_grooms(|| async {
+            let rewind = Rewind {
+                namespace: namespace.clone(),
+                wanted: reading.open(&request.to, &names).await?,
+                keep_newer: match &request.keep_newer {
+                    Some(at) => Some(reading.open(at, &names).await?),
+                    None => None,
+                },
+                present: reading.open(&At::Latest, &names).await?,
+                only: request.only.clone(),
+            };
+            Ok((
+                rewind.wanted.at,
+                rewind.present.at,
+                rewind.check(uuid).await?,
+                rewind.plan(&reading.scratch).await?,
+            ))
+        });
+        let (since, until, remarks, (mut view, writes)) = Box::pin(planned).await?;
+        for remark in remarks.iter().chain(&writes.remarks) {
+            out.remark(remark.clone()).await?;
         }
-        out.send(PastLine::From(rewind.present.at.into())).await?;
-        out.send(PastLine::To(rewind.wanted.at.into())).await?;
-        let mut view = rewind.plan().await?;
+        out.send(PastLine::From(until.into())).await?;
+        out.send(PastLine::To(since.into())).await?;
         out.send(PastLine::Rewind(view.clone())).await?;
         if request.dry_run || view.insert + view.replace + view.delete == 0 {
             return Ok(());
         }
         view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
-        out.send(PastLine::Rewind(view.clone())).await?;
-        rewind.write(&live, view, out).await
+        let mut session = Session::start(&live).await?;
+        view.run = Some(session.run.to_string());
+        let run = Run {
+            id: session.run,
+            since,
+            until,
+            planned: until,
+            reverts: Vec::new(),
+        };
+        let summary = |view: &RewindView| {
+            format!(
+                "written {}, skipped {}, rejected {}",
+                view.written, view.skipped, view.refused
+            )
+        };
+        let mut running = self.begin_run(author, (name, "rewind"), run, view, summary).await?;
+        rewind::write(&writes, &mut session, &mut running.view, out).await?;
+        running.finish().await;
+        Ok(())
     }
 
     /// The deployment, once its backup has reached a position. It is opened again for each look, because a daemon that

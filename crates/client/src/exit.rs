@@ -29,6 +29,7 @@ pub enum Exit {
     /// An alert is open.
     Alert = 11,
     /// The target refused some parts or cannot hold them, or the backup has lost them; everything else was restored.
+    /// Or an undo has left conflicts.
     Incomplete = 12,
     /// The service is busy or full; the same command may succeed later.
     Retry = 75,
@@ -125,7 +126,7 @@ impl Exit {
                 "See `headwater status` for what and why, and `headwater alerts list` for since when.",
             ),
             Exit::Incomplete => (
-                "The target refused some index, view or option, --skip-damaged left out lost documents, or shards share an _id; everything else was restored.",
+                "The target refused some index, view or option, --skip-damaged left out lost documents, or shards share an _id; everything else was restored. Or an undo has left conflicts, which it lists.",
                 "See `headwater restores show ID` for what is missing and why, and create it in a way that the target accepts.",
             ),
             Exit::Retry => (

@@ -262,10 +262,28 @@ pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
 pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
 pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
-/// Writes of a rewind in one command: few enough that the answer has space for an error about each.
-pub const REWIND_BATCH_WRITES: usize = 1000;
-/// Bytes of such a command, unless one write is larger: enough that the round trip does not matter.
-pub const REWIND_BATCH_BYTES: usize = 4 * MIB;
+/// Documents in one transaction of an undo or a rewind. Applications wait for those that it has written, so it is short.
+pub const WRITE_BATCH_DOCUMENTS: usize = 100;
+/// Bytes of such a transaction, unless one write is larger: enough that the round trip does not matter.
+pub const WRITE_BATCH_BYTES: usize = 4 * MIB;
+/// Documents in one transaction if they belong together: seconds of work, where a server allows a minute.
+pub const WRITE_UNIT_DOCUMENTS: usize = 10_000;
+/// Their bytes, old and new together. A server holds a transaction in its cache, which has at least 256 MB.
+pub const WRITE_UNIT_BYTES: usize = 32 * MIB;
+/// Attempts of such a transaction. Ten outlast an election, and a document that defeats them all needs a quieter time.
+pub const WRITE_ATTEMPTS: u32 = 10;
+/// Unique values that move, and documents of selected transactions, in one plan. Ordering them takes about 300 bytes each.
+pub const WRITE_DEPENDENCIES_MAX: usize = 500_000;
+/// Values of one document in one unique index that order the writes. Compound keys over arrays multiply.
+pub const UNIQUE_VALUES_MAX: usize = 1000;
+/// Runs that one undo takes back: as many ids as fit into its audit entry.
+pub const UNDONE_RUNS_MAX: usize = 8;
+/// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
+pub const CHANGE_SHAPES_MAX: usize = 1000;
+/// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.
+pub const SPOOL_RUN_BYTES: usize = 16 * MIB;
+/// A block of such a run. A reader holds one of each run: 100 MB for 50 GB of rows.
+pub const SPOOL_BLOCK_BYTES: usize = 32 << 10;
 /// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
 /// or 20 seconds for the next entry of an idle member of a sharded cluster.
 pub const REWIND_CATCH_UP_SECONDS: u64 = 60;

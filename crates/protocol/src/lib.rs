@@ -27,6 +27,7 @@ mod restores;
 pub mod retention;
 pub mod slices;
 pub mod trash;
+pub mod undo;
 pub mod zstandard;
 
 pub use headwater_model::redact;

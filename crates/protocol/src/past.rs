@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
 use crate::agent::Refusal;
+use crate::undo::{Selection, UndoConflict, UndoView};
 
 /// Options of every request that reads the past.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,11 +121,71 @@ pub struct ChangesRequest {
     pub until: Option<At>,
     /// A filter that the document must match before or after the change.
     pub filter: Option<String>,
+    /// A filter that it must match before the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter_before: Option<String>,
+    /// A filter that it must match after the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter_after: Option<String>,
+    /// Lists of paths, as in a `Selection`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<String>,
+    /// `none`, `any`, or the id of a session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
+    /// A transaction, as `ID:N`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<String>,
+    /// Runs of undo or rewind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written_by: Vec<String>,
+    /// Whether a line `difference` shows one of the changes: the `_id`, and the fields that differ.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub example: bool,
     /// The most bursts that are returned: drops and renames first, then the largest.
     pub limit: Option<u64>,
     /// The member and the limits.
     #[serde(default)]
     pub options: ReadOptions,
+}
+
+impl ChangesRequest {
+    /// A search for the changes of a selection.
+    pub fn of(selection: Selection, limit: u64, options: ReadOptions) -> ChangesRequest {
+        ChangesRequest {
+            namespaces: selection.namespaces,
+            operations: selection.operations,
+            since: selection.since,
+            until: selection.until,
+            filter: selection.filter,
+            filter_before: selection.filter_before,
+            filter_after: selection.filter_after,
+            fields: selection.fields,
+            session: selection.session,
+            transaction: selection.transaction,
+            written_by: selection.written_by,
+            example: false,
+            limit: Some(limit),
+            options,
+        }
+    }
+
+    /// The changes that it searches.
+    pub fn selection(&self) -> Selection {
+        Selection {
+            namespaces: self.namespaces.clone(),
+            operations: self.operations.clone(),
+            since: self.since.clone(),
+            until: self.until.clone(),
+            filter: self.filter.clone(),
+            filter_before: self.filter_before.clone(),
+            filter_after: self.filter_after.clone(),
+            fields: self.fields.clone(),
+            session: self.session.clone(),
+            transaction: self.transaction.clone(),
+            written_by: self.written_by.clone(),
+        }
+    }
 }
 
 /// Lists the versions of one document.
@@ -245,7 +306,7 @@ pub enum PastLine {
     /// The number of documents that a query found.
     Count(u64),
     /// A burst of changes.
-    Burst(Burst),
+    Burst(Box<Burst>),
     /// A version of a document.
     Version(DocumentVersion),
     /// A document that differs.
@@ -254,6 +315,10 @@ pub enum PastLine {
     Collection(CollectionDiff),
     /// The plan of a rewind, and then its progress.
     Rewind(RewindView),
+    /// The plan of an undo, and then its progress.
+    Undo(UndoView),
+    /// Something that an undo leaves as it is.
+    Conflict(UndoConflict),
     /// Something that the user should know about the answer.
     Remark(String),
     /// The bytes read from the backup so far; sent every second.
@@ -285,6 +350,18 @@ pub struct Burst {
     pub first: Position,
     /// The last change.
     pub last: Position,
+    /// The paths that the updates wrote, with commas between them; `*` for whole documents. Null for other operations, and for
+    /// the rare sets of paths, which share a burst.
+    pub fields: Option<String>,
+    /// `none`, the id of the one session that made the changes, or `any` for several.
+    pub session: Option<String>,
+    /// The one transaction that made the changes, as `ID:N`.
+    pub transaction: Option<String>,
+    /// Whether it is steady traffic, or a peak within that. The ends of a peak are guessed.
+    #[serde(default)]
+    pub is_steady: bool,
+    /// Selects exactly these changes for an undo. Null for steady traffic, for rare paths, and for what an undo leaves to a person.
+    pub selection: Option<Selection>,
 }
 
 /// A document from one point in time on.
@@ -343,6 +420,8 @@ pub struct RewindView {
     pub kept: u64,
     /// The snapshot that was taken before the first write.
     pub snapshot: Option<String>,
+    /// The id of this run, for an undo; null before the first write.
+    pub run: Option<String>,
     /// Writes that were carried out.
     pub written: u64,
     /// Writes that were left out, because the document changed during the rewind.

@@ -25,6 +25,7 @@ use headwater_protocol::retention::{
     SnapshotChange,
 };
 use headwater_protocol::trash::{TrashPurge, TrashRestore, TrashView};
+use headwater_protocol::undo::UndoRequest;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
@@ -74,6 +75,7 @@ fn schemas() -> Map<String, Value> {
             VersionsRequest,
             DiffRequest,
             RewindRequest,
+            UndoRequest,
             Acknowledge,
             CreateKey,
         ]
@@ -116,6 +118,7 @@ fn schemas() -> Map<String, Value> {
         match schemas.get_mut(&name) {
             // Fields that answers always have may be optional in requests.
             Some(answer) if request["required"].is_array() => answer["required"] = request["required"].clone(),
+            Some(Value::Object(answer)) => _ = answer.remove("required"),
             Some(_) => {}
             None => _ = schemas.insert(name, request),
         }

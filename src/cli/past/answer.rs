@@ -45,6 +45,16 @@ impl Facts {
             eprintln!("warning: {}", printable(remark));
         }
     }
+
+    /// Prints the remarks that the plan did not have.
+    pub fn report_beyond(&self, plan: &Facts, format: Format) {
+        let remarks = self.remarks.iter().filter(|remark| !plan.remarks.contains(remark));
+        Facts {
+            remarks: remarks.cloned().collect(),
+            ..Facts::default()
+        }
+        .report(format);
+    }
 }
 
 /// An answer that is arriving. Dropping it stops the work of the daemon.

@@ -1,24 +1,25 @@
 //! `headwater changes`: finds a mistake in the stored oplog.
 
 use clap::Args;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_model::Ts;
-use headwater_protocol::admin::At;
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use super::answer::Answer;
-use super::{Limits, printable, quoted, resolved};
+use super::selection::{Selecting, options};
+use super::{Limits, printable, quoted};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
 use crate::output::{Format, pairs, table};
 
-/// Search the stored oplog for changes.
+/// The table shows so much of a list of paths; the command below it and JSON have all.
+const FIELDS_WIDTH: usize = 40;
+
+/// Search the stored oplog for changes, by default those of the last hour.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater changes shop
@@ -28,41 +29,13 @@ pub struct Changes {
     /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
-    /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
-    #[arg(long, value_name = "PATTERN")]
-    ns: Vec<String>,
-    /// Only these operations
-    #[arg(long, value_name = "OP[,OP]", value_delimiter = ',', value_parser = operations())]
-    op: Vec<Operation>,
-    /// Where the search begins [default: an hour before its end]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
-    since: Option<At>,
-    /// Where the search ends [default: latest]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
-    until: Option<At>,
-    /// Only changes of documents that match this filter before or afterwards; this takes longer
-    #[arg(long, value_name = "DOCUMENT")]
-    filter: Option<String>,
+    #[command(flatten)]
+    selection: Selecting,
     /// At most this many bursts: drops and renames first, then the largest
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
     #[command(flatten)]
     limits: Limits,
-}
-
-fn operations() -> impl TypedValueParser<Value = Operation> {
-    let names = [
-        "insert",
-        "update",
-        "delete",
-        "create",
-        "drop",
-        "rename",
-        "create_index",
-        "drop_index",
-        "modify",
-    ];
-    PossibleValuesParser::new(names).try_map(|name| serde_json::from_value::<Operation>(name.into()))
 }
 
 /// An operation as `--op` takes it.
@@ -74,20 +47,13 @@ impl Changes {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
-        let request = ChangesRequest {
-            namespaces: self.ns,
-            operations: self.op,
-            since: resolved(client, &source, self.since).await?,
-            until: resolved(client, &source, self.until).await?,
-            filter: self.filter,
-            limit: Some(self.limit),
-            options: self.limits.options(&source),
-        };
+        let selection = self.selection.resolved(client, &source).await?;
+        let request = ChangesRequest::of(selection, self.limit, self.limits.options(&source));
         let mut answer = Answer::ask(client, &source, "changes", &request).await?;
         let mut bursts = Vec::new();
         while let Some(line) = answer.next().await? {
             let PastLine::Burst(burst) = line else { continue };
-            bursts.push(burst);
+            bursts.push(*burst);
         }
         answer.facts.report(format);
         let mut result = json!(answer.facts);
@@ -119,6 +85,8 @@ fn text(bursts: &[Burst]) -> String {
             burst.count.to_string(),
             operation_name(burst.operation),
             printable(&format!("{}{}", burst.namespace, renamed.unwrap_or_default())),
+            fields(burst),
+            session(burst),
             Ts::from(burst.before).to_string(),
             Ts::from(burst.last).to_string(),
         ]
@@ -128,6 +96,8 @@ fn text(bursts: &[Burst]) -> String {
         "count",
         "operation",
         "collection",
+        "fields",
+        "session",
         "instant before",
         "last change",
     ];
@@ -138,19 +108,43 @@ fn text(bursts: &[Burst]) -> String {
     )
 }
 
-/// The commands for the burst that lost most: the last drop, else the largest deletion or update.
-///
-/// None of them writes to the source. A burst may include the writes of applications, and a rewind would take those back too.
+fn fields(burst: &Burst) -> String {
+    match &burst.fields {
+        Some(fields) if fields.chars().count() > FIELDS_WIDTH => printable(&format!("{fields:.FIELDS_WIDTH$}…")),
+        Some(fields) => printable(fields),
+        None if burst.operation == Operation::Update => "(other)".to_owned(),
+        None => "-".to_owned(),
+    }
+}
+
+fn session(burst: &Burst) -> String {
+    let session = match burst.session.as_deref() {
+        _ if burst.transaction.is_some() => "transaction",
+        None => "-",
+        Some("none") => "none",
+        Some("any") => "several",
+        Some(_) => "one",
+    };
+    format!("{session}{}", if burst.is_steady { ", steady" } else { "" })
+}
+
+/// The commands for the burst that lost most: the last drop, else the largest deletion or update that is not steady traffic.
 fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
     let losses = bursts
         .iter()
         .filter(|burst| matches!(burst.operation, Operation::Drop | Operation::Delete | Operation::Update));
     let burst = losses.max_by_key(|burst| match burst.operation {
-        Operation::Drop => u64::MAX,
-        _ => burst.count,
+        Operation::Drop => (true, u64::MAX),
+        _ => (burst.selection.is_some(), burst.count),
     })?;
     let (name, ns) = (&source.deployment, quoted(&burst.namespace));
     let (before, last) = (Ts::from(burst.before), Ts::from(burst.last));
+    let undo = match &burst.selection {
+        // The rows of one shard show only a part of what an undo would select.
+        _ if source.member.is_some() => "search the whole deployment to get this command".to_owned(),
+        Some(selection) => format!("headwater undo {name} {} --to-uri URI", options(selection)),
+        None => "these changes cannot be told from other traffic; search again with --filter or --fields".to_owned(),
+    };
     let commands = [
         ("  look", format!("headwater query {name} {ns} --at {before}")),
         (
@@ -161,6 +155,7 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
             "  restore",
             format!("headwater restore {name} --at {before} --ns-include {ns} --to-dir ./dump"),
         ),
+        ("  undo", undo),
     ];
     Some(format!(
         "For the {} in {ns} after {before}:\n{}",

@@ -8,7 +8,10 @@ mod listing;
 pub mod open;
 pub mod query;
 pub mod rewind;
+mod selection;
+pub mod undo;
 pub mod versions;
+mod writing;
 
 use clap::Args;
 use headwater_client::client::Client;
@@ -63,7 +66,7 @@ pub(super) fn printable(text: &str) -> String {
 
 /// Text as one argument of a command that users paste into a shell.
 pub(super) fn quoted(text: &str) -> String {
-    match text.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
+    match text.chars().all(|c| c.is_alphanumeric() || "._-/,:".contains(c)) {
         true => text.to_owned(),
         false => format!("'{}'", printable(text).replace('\'', r"'\''")),
     }

@@ -1,7 +1,5 @@
 //! `headwater rewind`: writes the differences to an earlier state back into the source.
 
-use std::path::PathBuf;
-
 use clap::{Args, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -14,21 +12,18 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::answer::{Answer, Facts};
+use super::writing::{Writing, undo_command};
 use super::{Limits, quoted, resolved};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
-use crate::cli::{complete, snapshot_id, typed, uri};
+use crate::cli::{complete, snapshot_id};
 use crate::confirm;
 use crate::output::{Format, pairs};
-
-const URI: uri::Names = uri::Names {
-    file_flag: "--to-uri-file",
-    variable: "HEADWATER_TARGET_URI",
-};
 
 /// Return a collection at the source to an earlier state.
 ///
 /// This takes back every change that --only and --keep-newer do not exclude, those of applications too.
+/// `headwater undo` takes back one mistake.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater rewind shop --ns shop.orders --to 15:25 --to-uri mongodb://writer@db1 --dry-run
@@ -44,25 +39,14 @@ pub struct Rewind {
     /// Point in time to return to, as for `headwater restore`
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     to: At,
-    /// The source, with a user that may write to the collection. Leave the password out to be asked for it
-    #[arg(long, value_name = "URI", env = URI.variable, hide_env_values = true, value_parser = typed::text)]
-    #[arg(required_unless_present = "to_uri_file")]
-    to_uri: Option<String>,
-    /// The same from a file, which takes precedence; - for standard input
-    #[arg(long, value_name = "FILE")]
-    to_uri_file: Option<PathBuf>,
     /// Touch only documents that were deleted, updated or inserted since then [default: all three]
     #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
     only: Vec<Only>,
     /// Leave documents alone that changed after this instant, the end of the mistake
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     keep_newer: Option<At>,
-    /// Show what would be done, and change nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Skip the confirmation
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    writing: Writing,
     #[command(flatten)]
     limits: Limits,
 }
@@ -92,14 +76,14 @@ impl Rewind {
         let mut request = self.request(client, &source).await?;
         let plan = follow(client, &source, &request).await?;
         plan.facts.report(format);
-        if self.dry_run || writes(&plan.view) == 0 {
+        if self.writing.dry_run || writes(&plan.view) == 0 {
             return format.print(&plan, |plan| plan_text(&plan.view));
         }
         if format == Format::Table {
             eprintln!("{}", plan_text(&plan.view));
         }
         let about = format!("This changes {} on {}.", self.ns, redact::hosts(&request.uri));
-        confirm::typed(&about, &self.ns, self.yes)?;
+        confirm::typed(&about, &self.ns, self.writing.yes)?;
         request.dry_run = false;
         // Documents that are written while the user reads the plan are not in it, so they are left alone.
         request.keep_newer = request
@@ -107,16 +91,7 @@ impl Rewind {
             .filter(|at| *at != At::Latest)
             .or(plan.facts.from.map(At::Position));
         let done = follow(client, &source, &request).await?;
-        let remarks = done
-            .facts
-            .remarks
-            .iter()
-            .filter(|remark| !plan.facts.remarks.contains(remark));
-        Facts {
-            remarks: remarks.cloned().collect(),
-            ..Facts::default()
-        }
-        .report(format);
+        done.facts.report_beyond(&plan.facts, format);
         format.print(&done, |done| self.done_text(done))?;
         match done.view.refused {
             0 => Ok(()),
@@ -129,10 +104,6 @@ impl Rewind {
 
     /// The request for the dry run.
     async fn request(&self, client: &Client, source: &Named) -> Outcome<RewindRequest> {
-        let uri = match &self.to_uri_file {
-            Some(file) => uri::from_file(file)?,
-            None => self.to_uri.clone().unwrap_or_default(),
-        };
         let operation = |only: &Only| match only {
             Only::Deleted => Operation::Delete,
             Only::Updated => Operation::Update,
@@ -141,7 +112,7 @@ impl Rewind {
         Ok(RewindRequest {
             namespace: self.ns.clone(),
             to: snapshot_id::of_instant(client, &self.name, self.to.clone()).await?,
-            uri: URI.with_password(uri)?,
+            uri: self.writing.uri()?,
             only: self.only.iter().map(operation).collect(),
             keep_newer: resolved(client, source, self.keep_newer.clone()).await?,
             dry_run: true,
@@ -162,6 +133,7 @@ impl Rewind {
                 format!("headwater diff {name} --ns {ns} --from {from} --show"),
             ));
         }
+        lines.extend(view.run.as_ref().map(|run| ("undo", undo_command(&self.name, run))));
         pairs(&lines)
     }
 }

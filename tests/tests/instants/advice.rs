@@ -14,10 +14,13 @@ struct Followed {
     dumps: Vec<Data>,
 }
 
-/// Runs every line of a text that ends in a command, in a shell. Each must succeed.
+/// Runs every line of a text that ends in a command, in a shell. Each must succeed. An undo has tests of its own.
 async fn follow(env: &TestEnvironment, headwater: &Headwater, text: &str) -> Result<Followed> {
     let mut followed = Followed::default();
-    for line in text.lines().filter(|line| !line.contains('`')) {
+    for line in text
+        .lines()
+        .filter(|line| !line.contains('`') && !line.ends_with("--to-uri URI"))
+    {
         let Some((_, arguments)) = line.split_once(" headwater ") else {
             continue;
         };

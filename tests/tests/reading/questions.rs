@@ -324,3 +324,55 @@ async fn a_diff_to_the_source_shows_what_the_backup_does_not_have() -> Result<()
     refused(headwater, &format!("diff --from {then} {uri}"), 2, "needs --to source").await?;
     refused(headwater, &format!("{diff} --ns shop.typo"), 4, "matches no collection").await
 }
+
+/// With 30 MB, the answer exceeds all buffers between daemon and reader, and an undo sorts more than fits into memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_diff_outlasts_a_groom_and_an_undo_sorts_on_disk() -> Result<()> {
+    use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+    let env = TestEnvironment::new().await?;
+    let shop = Shop::start(&env, 1).await?;
+    let (headwater, from, large) = (
+        &shop.headwater,
+        shop.mark().await?,
+        shop.db.collection::<Document>("large"),
+    );
+    let document = |id: i32| doc! { "_id": id, "text": "x".repeat(if id % 2 == 0 { 1000 } else { 49_000 }) };
+    large.insert_many((0..1200).rev().map(document)).await?;
+    let snapshot = ask(headwater, "snapshot take default --wait").await?;
+    let diff = format!("diff --from {from} --to {} --show --output json", shop.mark().await?);
+
+    // The command stalls, because its output is not read.
+    let mut diff = tokio::process::Command::from(headwater.command(diff.split(' ')));
+    let mut diff = diff.stdout(std::process::Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut output = BufReader::new(diff.stdout.take().context("no output")?);
+    output.fill_buf().await?;
+    // Otherwise the drop would count as a loss, and its hold would keep the snapshot.
+    ask(headwater, "hold expect default shop.large").await?;
+    large.drop().await?;
+    let delete = format!(
+        "snapshot delete default {} --yes",
+        snapshot["id"].as_str().context("no id")?
+    );
+    for line in ["snapshot take default --wait", &delete, "groom run default"] {
+        ask(headwater, line).await?;
+    }
+    let mut printed = String::new();
+    output.read_to_string(&mut printed).await?;
+    assert!(diff.wait().await?.success());
+    let found: Value = serde_json::from_str(&printed)?;
+    ensure!(pick(&found["documents"], &["after"]) == Value::from_iter((0..1200).map(|id| json!([document(id)]))));
+    assert_eq!(pick(&found["collections"], &["added"]), json!([[1200]]));
+    assert!(std::fs::read_to_string(headwater.log("daemon"))?.contains("continues with another image"));
+
+    ask(
+        headwater,
+        &format!(
+            "undo default --since {from} --op drop --yes --to-uri {}",
+            shop.source.uri()
+        ),
+    )
+    .await?;
+    let back: Vec<Document> = large.find(doc! {}).sort(doc! { "_id": 1 }).await?.try_collect().await?;
+    ensure!(back.into_iter().eq((0..1200).map(document)));
+    Ok(())
+}

@@ -1,7 +1,6 @@
-//! Raw `insert` and `update` commands, built without decoding a document. Pure.
+//! Raw write commands for restores, undos and rewinds, built without decoding a document. Pure.
 
-use bson::raw::cstr;
-use bson::{RawDocument, RawDocumentBuf};
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::raw;
@@ -125,7 +124,6 @@ impl Writer {
         if to.keeps_empty_timestamps {
             self.boolean("bypassEmptyTsReplacement", true);
         }
-        self.majority();
     }
 
     fn majority(&mut self) {
@@ -138,26 +136,62 @@ impl Writer {
         self.end();
     }
 
+    fn statement(mut self) -> Bytes {
+        self.end();
+        self.out.into()
+    }
+
     fn finish(mut self) -> bson::error::Result<RawDocumentBuf> {
         self.end();
         RawDocumentBuf::from_bytes(self.out)
     }
 }
 
-/// The command that inserts documents unchanged, and waits until a majority has them.
-pub(crate) fn insert(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
-    let bytes: usize = documents.iter().map(|d| d.len() + 8).sum();
-    let mut writer = Writer::new(bytes + 256);
-    writer.text("insert", &to.name.coll);
-    // A document that fails does not stop the others. The server still inserts them in this order.
-    writer.boolean("ordered", false);
-    writer.writing(to);
-    writer.name(0x04, "documents");
+/// A write command. In this order, the values of unique indexes are freed before they are taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verb {
+    Delete,
+    Update,
+    Insert,
+}
+
+/// A write command without its end.
+fn command(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> Writer {
+    let (name, list) = match verb {
+        Verb::Delete => ("delete", "deletes"),
+        Verb::Update => ("update", "updates"),
+        Verb::Insert => ("insert", "documents"),
+    };
+    let bytes: usize = statements.iter().map(|d| d.len() + 8).sum();
+    let mut writer = Writer::new(bytes + 512);
+    writer.text(name, &to.name.coll);
+    if verb != Verb::Delete {
+        writer.writing(to);
+    }
+    writer.name(0x04, list);
     writer.begin();
-    for (n, document) in documents.iter().enumerate() {
-        writer.document(&n.to_string(), document);
+    for (n, statement) in statements.iter().enumerate() {
+        writer.document(&n.to_string(), statement);
     }
     writer.end();
+    writer
+}
+
+/// The command that runs statements in their order, within a transaction.
+pub(crate) fn in_transaction(
+    to: &DataCollection,
+    verb: Verb,
+    statements: &[Bytes],
+) -> bson::error::Result<RawDocumentBuf> {
+    command(to, verb, statements).finish()
+}
+
+/// The command that inserts documents unchanged, and waits until a majority has them.
+pub(crate) fn insert(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
+    let mut writer = command(to, Verb::Insert, documents);
+    // A document that fails does not stop the others. The server still inserts them in this order.
+    writer.boolean("ordered", false);
+    writer.majority();
     writer.finish()
 }
 
@@ -203,55 +237,49 @@ pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::err
 }
 
 /// Whether an insert of this document would make the server replace an empty timestamp with its own time.
-pub(super) fn has_empty_timestamp(document: &[u8]) -> bool {
-    RawDocument::from_bytes(document).is_ok_and(|d| {
-        d.iter_elements().flatten().any(|e| {
-            e.element_type() == bson::spec::ElementType::Timestamp
-                && e.key().as_str() != "_id"
-                && e.value()
-                    .is_ok_and(|v| v.as_timestamp() == Some(bson::Timestamp { time: 0, increment: 0 }))
-        })
-    })
+pub(crate) fn has_empty_timestamp(document: &[u8]) -> bool {
+    raw::elements(document)
+        .flatten()
+        .any(|field| field.timestamp() == Some(0) && field.name != b"_id")
 }
 
-/// The command that replaces the document with the same `_id`, or inserts it with `upsert`. An update by pipeline keeps empty
-/// timestamps, and a literal allows field names of any kind. `None` if the document has no `_id`.
-pub(super) fn replace(
-    to: &DataCollection,
-    document: &[u8],
-    upsert: bool,
-) -> bson::error::Result<Option<RawDocumentBuf>> {
-    let raw = RawDocument::from_bytes(document)?;
-    let Some(id) = raw.iter_elements().flatten().find(|e| e.key().as_str() == "_id") else {
-        return Ok(None);
-    };
-    let mut writer = Writer::new(document.len() + 512);
-    writer.text("update", &to.name.coll);
-    writer.writing(to);
-    writer.name(0x04, "updates");
-    writer.begin();
-    writer.name(0x03, "0");
-    writer.begin();
-    writer.name(0x03, "q");
-    writer.begin();
-    let mut equals = RawDocumentBuf::new();
-    equals.append(cstr!("$eq"), id.value()?);
-    writer.document("_id", equals.as_bytes());
-    writer.end();
-    writer.name(0x04, "u");
-    writer.begin();
-    writer.name(0x03, "0");
-    writer.begin();
-    writer.name(0x03, "$replaceWith");
-    writer.begin();
+/// The statement that deletes the document that a query finds.
+pub(crate) fn deletion(query: &RawDocument) -> Bytes {
+    rawdoc! { "q": query.to_owned(), "limit": 1 }.into_bytes().into()
+}
+
+/// The statement that gives a document exactly these bytes. An update by pipeline keeps empty timestamps, and a literal allows
+/// field names of any kind.
+pub(crate) fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes {
+    let mut writer = Writer::new(document.len() + 256);
+    writer.document("q", query.as_bytes());
+    for (kind, name) in [(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")] {
+        writer.name(kind, name);
+        writer.begin();
+    }
     writer.document("$literal", document);
     for _ in 0..3 {
         writer.end();
     }
     writer.boolean("upsert", upsert);
-    for _ in 0..2 {
-        writer.end();
-    }
+    writer.statement()
+}
+
+/// The command that replaces the document with the same `_id`, or inserts it with `upsert`. `None` if the document has no `_id`.
+pub(super) fn replace(
+    to: &DataCollection,
+    document: &[u8],
+    upsert: bool,
+) -> bson::error::Result<Option<RawDocumentBuf>> {
+    let Ok(id) = raw::id_of(document) else { return Ok(None) };
+    let mut query = Writer::new(64);
+    query.name(0x03, "_id");
+    query.begin();
+    query.name(id.kind, "$eq");
+    query.out.extend_from_slice(id.value);
+    query.end();
+    let mut writer = command(to, Verb::Update, &[replacement(&query.finish()?, document, upsert)]);
+    writer.majority();
     writer.finish().map(Some)
 }
 

@@ -12,7 +12,7 @@ use crate::timeseries;
 
 /// How an item is created.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct CreatePlan {
+pub(crate) struct CreatePlan {
     /// The name under which it is created: its own, or a temporary one.
     pub name: Namespace,
     /// The `create` command; `None` for what every server has already.
@@ -52,7 +52,7 @@ impl CreatePlan {
 }
 
 /// Decides how an item is created under the name `at`, at a target with these features.
-pub(super) fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
+pub(crate) fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
     let (Some(data), to) = (&item.data, &item.to) else {
         return match &item.kind {
             Kind::View(view) => {

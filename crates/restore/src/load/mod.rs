@@ -22,7 +22,7 @@ mod address;
 mod advice;
 pub(crate) mod batch;
 mod compare;
-mod create;
+pub(crate) mod create;
 mod create_items;
 mod cursor;
 pub(crate) mod data_collection;

@@ -10,7 +10,6 @@ use headwater_mongo::message;
 use headwater_mongo::shard_identity;
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
-use mongodb::options::{Acknowledgment, ReadPreference, WriteConcern};
 use mongodb::{Client, Cursor};
 
 use super::data_collection::DataCollection;
@@ -321,28 +320,9 @@ impl Target {
         }
     }
 
-    /// Runs a write as a transaction of its own, without a retry. An answer with write errors has changed nothing.
-    pub(crate) async fn run_in_transaction(&self, db: &str, command: RawDocumentBuf) -> Result<Document, Error> {
-        let concern = WriteConcern::builder()
-            .w(Acknowledgment::Majority)
-            .w_timeout(MAJORITY_WITHIN)
-            .build();
-        let mut session = self.client.start_session().await?;
-        session
-            .start_transaction()
-            .write_concern(concern)
-            .selection_criteria(ReadPreference::Primary.into())
-            .await?;
-        let reply = self
-            .client
-            .database(db)
-            .run_raw_command(command)
-            .session(&mut session)
-            .await?;
-        if !reply.contains_key("writeErrors") {
-            session.commit_transaction().await?;
-        }
-        Ok(reply)
+    /// The driver's client, for a caller that runs transactions.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
     }
 
     fn patience(&self) -> RetriedCommand<'_> {
@@ -462,7 +442,7 @@ struct UnreadableReply;
 
 /// Whether the driver could not read an answer. Servers truncate their messages to a number of bytes, which can split a
 /// character.
-pub(super) fn is_unreadable(error: &Error) -> bool {
+pub(crate) fn is_unreadable(error: &Error) -> bool {
     matches!(*error.kind, ErrorKind::Bson(_) | ErrorKind::InvalidResponse { .. }) || may_have_had_an_effect(error)
 }
 

@@ -136,6 +136,13 @@ impl Dataset {
         self.collections.keys()
     }
 
+    pub(super) fn names_by_uuid(&self) -> BTreeMap<CollectionUuid, &Namespace> {
+        self.collections
+            .iter()
+            .filter_map(|(name, parts)| Some((parts.first()?.uuid, name)))
+            .collect()
+    }
+
     pub(super) fn parts(&self, name: &Namespace) -> &[Part] {
         self.collections.get(name).map_or(&[], Vec::as_slice)
     }
@@ -147,8 +154,8 @@ impl Dataset {
     }
 
     /// The chunks of a collection, if it is sharded.
-    pub(super) fn chunks(&self, name: &Namespace) -> Option<&Table> {
-        self.parts(name).first()?.table.as_deref()
+    pub(super) fn chunks(&self, name: &Namespace) -> Option<&Arc<Table>> {
+        self.parts(name).first()?.table.as_ref()
     }
 
     /// Whether a collection is capped.
@@ -184,6 +191,11 @@ impl Dataset {
     pub fn by_key(&self, name: &Namespace) -> Result<ByKey<'_>, Refusal> {
         let parts = self.parts(name).iter().map(|part| Ok((part, part.lookup()?)));
         parts.collect::<Result<_, _>>().map(ByKey)
+    }
+
+    /// Like [`Dataset::by_key`]; without a name there are no documents.
+    pub(super) fn by_key_of(&self, name: Option<&Namespace>) -> Result<ByKey<'_>, Refusal> {
+        name.map_or(Ok(ByKey(Vec::new())), |name| self.by_key(name))
     }
 
     /// Reads the documents of a collection within a range of keys, from its begin or after a place.

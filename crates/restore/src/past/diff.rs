@@ -52,6 +52,8 @@ pub(super) struct Differences<'a> {
     before: ByKey<'a>,
     after: ByKey<'a>,
     found: Vec<Difference>,
+    /// Keys up to this one are left out.
+    skipped: Option<DocumentKey>,
 }
 
 impl<'a> Differences<'a> {
@@ -81,6 +83,7 @@ impl<'a> Differences<'a> {
             before: from.by_key(name)?,
             after: to.by_key(name)?,
             found: Vec::new(),
+            skipped: None,
         })
     }
 
@@ -95,26 +98,61 @@ impl<'a> Differences<'a> {
         {
             // Layers in scratch storage are not metered, so nothing else may yield here.
             tokio::task::coop::consume_budget().await;
+            if self.skipped.as_ref() >= Some(&key) {
+                continue;
+            }
             self.found = Difference::between(&key, self.before.get(&key).await?, self.after.get(&key).await?);
         }
         Ok(self.found.pop())
     }
 }
 
-/// Sends a line for each collection that differs, after its documents if `show` is set.
-pub async fn run(names: &Namespaces, from: &Dataset, to: &Dataset, show: bool, out: &Lines) -> Result<(), Refusal> {
-    let chosen = chosen(names, from.names().chain(to.names()))?;
-    out.send(PastLine::From(from.at.into())).await?;
-    out.send(PastLine::To(to.at.into())).await?;
-    let earlier = if from.at <= to.at { from } else { to };
-    for doubt in earlier.doubts.iter().chain(&from.remarks).chain(&to.remarks) {
-        out.remark(doubt.clone()).await?;
+/// How far a comparison has come: its collection, the last key that was sent, and the counts up to there.
+#[derive(Default)]
+pub struct Progress(Option<(Namespace, Option<DocumentKey>, CollectionDiff)>);
+
+/// Sends a line for each collection that differs, after its documents if `show` is set. After an error of the stores it can be
+/// called again with other datasets of the same instants.
+pub async fn run(
+    names: &Namespaces,
+    [from, to]: [&Dataset; 2],
+    show: bool,
+    progress: &mut Progress,
+    out: &Lines,
+) -> Result<(), Refusal> {
+    let mut chosen = chosen(names, from.names().chain(to.names()))?;
+    if let Some((reached, ..)) = &progress.0 {
+        chosen.retain(|name| *name >= reached);
+    } else {
+        out.send(PastLine::From(from.at.into())).await?;
+        out.send(PastLine::To(to.at.into())).await?;
+        let earlier = if from.at <= to.at { from } else { to };
+        for doubt in earlier.doubts.iter().chain(&from.remarks).chain(&to.remarks) {
+            out.remark(doubt.clone()).await?;
+        }
     }
     for name in chosen {
-        let mut report = Report::new(name, from, to.definition(name).map(defined), show, out);
-        let mut differences = Differences::new(name, from, to)?;
-        while let Some(difference) = differences.next().await? {
-            report.add(&difference).await?;
+        let (mut report, mut last) = (
+            Report::new(name, from, to.definition(name).map(defined), show, out),
+            None,
+        );
+        if let Some((_, key, summary)) = progress.0.take() {
+            (last, report.summary) = (key, summary);
+        }
+        let compared = async {
+            let mut differences = Differences {
+                skipped: last.clone(),
+                ..Differences::new(name, from, to)?
+            };
+            while let Some(difference) = differences.next().await? {
+                report.add(&difference).await?;
+                last = Some(difference.key);
+            }
+            Ok(())
+        };
+        if let Err(refusal) = compared.await {
+            progress.0 = Some((name.clone(), last, report.summary));
+            return Err(refusal);
         }
         report.finish().await?;
     }

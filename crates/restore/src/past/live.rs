@@ -1,4 +1,4 @@
-//! The connection to the live database, which a diff reads and a rewind writes to.
+//! The connection to the live database, which a diff reads, and undo and rewind write to.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use headwater_head::live::is_users;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
@@ -23,6 +23,7 @@ pub struct LiveDatabase {
     pub(super) target: Target,
     /// The built-in role that the request needs.
     role: &'static str,
+    is_cluster: bool,
 }
 
 /// A collection of the live database.
@@ -54,7 +55,11 @@ impl LiveDatabase {
     /// Connects. A sharded cluster must be reached through a router: a shard shows orphans and a part of the documents.
     pub async fn connect(uri: &str, is_cluster: bool, role: &'static str) -> Result<LiveDatabase, Refusal> {
         let target = Target::connect_to_inspect(uri).await.map_err(Refusal::invalid)?;
-        let live = LiveDatabase { target, role };
+        let live = LiveDatabase {
+            target,
+            role,
+            is_cluster,
+        };
         let is_router = live.hello().await?.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
         let cure = match (is_cluster, is_router) {
             (true, false) => "is no router of a sharded cluster; name a mongos in --to-uri",
@@ -70,6 +75,34 @@ impl LiveDatabase {
     pub(super) async fn hello(&self) -> Result<Document, Refusal> {
         let reply = self.target.try_run("admin", &doc! { "hello": 1 }).await;
         reply.map_err(|error| self.refusal("a connection", &error))
+    }
+
+    /// The UUID of a collection; `None` if it does not exist.
+    pub async fn uuid(&self, Namespace { db, coll }: &Namespace) -> Result<Option<CollectionUuid>, Refusal> {
+        let listed = self
+            .list(db, doc! { "listCollections": 1, "filter": { "name": coll } })
+            .await?;
+        Ok(listed.iter().find_map(|one| Listed::read(db, one)).map(|one| one.uuid))
+    }
+
+    /// The position of the last write of the replica sets that have the documents of a collection.
+    pub async fn last_write(&self, name: &Namespace) -> Result<Ts, Refusal> {
+        let last = if self.is_cluster {
+            // A router asks every shard with a chunk for the count, and answers with the latest of their positions.
+            let reply = self.target.try_run(&name.db, &doc! { "count": &name.coll }).await;
+            reply
+                .map_err(|error| self.refusal(&format!("reading {name}"), &error))?
+                .get_timestamp("operationTime")
+        } else {
+            let hello = self.hello().await?;
+            hello
+                .get_document("lastWrite")
+                .and_then(|last| last.get_document("opTime")?.get_timestamp("ts"))
+        };
+        last.map(Ts::from).map_err(|_| {
+            let message = "the server at --to-uri is no member of a replica set; give the address of the source";
+            Refusal::new(RefusalKind::Conflict, message)
+        })
     }
 
     /// The collections of users that have these names.
@@ -139,7 +172,11 @@ impl LiveDatabase {
     }
 
     pub(super) fn refusal(&self, what: &str, error: &mongodb::error::Error) -> Refusal {
-        match self.target.fault(what, error) {
+        self.explained(self.target.fault(what, error))
+    }
+
+    pub(super) fn explained(&self, fault: LoadFault) -> Refusal {
+        match fault {
             LoadFault::Unreachable { target, detail } => {
                 let message =
                     format!("{target} cannot be reached: {detail}; the daemon must reach the address in --to-uri");

@@ -5,6 +5,8 @@
 //! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
 //! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
 //! * [`bursts`] and [`versions`]: what users see of those changes (pure).
+//! * [`selector`] chooses changes (pure), [`journal`] sorts them by document, and [`undo`] takes them back.
+//! * [`writer`]: the writes of undo and rewind; [`runs`]: how those are found in the oplog.
 //! * [`meter`]: counts what a request reads.
 //!
 //! Every error here ends a user's request and is never retried, so errors are [`Refusal`]s.
@@ -13,6 +15,7 @@ pub mod bursts;
 pub mod dataset;
 pub mod diff;
 pub mod dropped_databases;
+pub mod journal;
 mod json;
 pub mod listing;
 pub mod live;
@@ -21,16 +24,22 @@ pub mod query;
 mod renames;
 pub mod replay;
 pub mod rewind;
+pub mod runs;
 pub mod scan;
+pub mod selector;
 pub mod source_diff;
+mod spool;
 pub mod stretches;
+pub mod undo;
 pub mod versions;
+pub mod writer;
 
 use std::collections::BTreeSet;
 
 use headwater_head::HeadError;
 use headwater_model::{Namespace, limits, readable};
 use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw::{Element, kind};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{BsonBatch, PastLine};
 use headwater_query::Filter;
@@ -91,6 +100,15 @@ fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
     points
         .collect::<Option<BTreeSet<_>>>()
         .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
+}
+
+/// A document as a value.
+fn whole(document: &[u8]) -> Element<'_> {
+    Element {
+        kind: kind::DOCUMENT,
+        name: b"",
+        value: document,
+    }
 }
 
 fn unreadable(error: HeadError) -> Refusal {

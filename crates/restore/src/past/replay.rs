@@ -1,16 +1,18 @@
 //! The changes in a stretch of oplog, one by one, as users made them: transactions when they commit, collections by the
-//! names that they had then, and nothing that a migration between shards wrote.
+//! names that they had then, and with a mark on what a migration between shards wrote.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use headwater_head::{Collection, Head};
+use headwater_head::{Collection, Count, Head};
 use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
+use headwater_oplog::collection::index_name;
 use headwater_oplog::effect::Effect;
-use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::entry::{Batch, Entry, Op};
 use headwater_oplog::interpret::Interpreter;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
+use headwater_oplog::record::{CappedOrder, Record};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::Operation;
 use headwater_store::oplog_store::OplogReader;
@@ -20,10 +22,11 @@ use super::meter::Meter;
 use super::renames::Renames;
 use super::unreadable;
 use crate::definitions;
-use crate::materialize::{PointInTimeData, limit_memtable};
+use crate::materialize::{PointInTimeData, described, limit_memtable};
 use crate::naming::Namespaces;
 use crate::routing::history::Watched;
 use crate::routing::operations;
+use crate::source::PointInTimeCollection;
 
 /// The documents whose contents a replay follows. It follows them in every collection, since any may be renamed to a
 /// name that is searched.
@@ -33,8 +36,6 @@ pub enum Follow {
     Nothing,
     /// Those with this key; changes of other documents are no events.
     Key(DocumentKey),
-    /// All documents.
-    Everything,
 }
 
 /// What a replay looks for.
@@ -48,6 +49,61 @@ pub struct Interest {
     pub follow: Follow,
 }
 
+impl Interest {
+    /// Every change, without documents.
+    pub fn everything() -> Interest {
+        Interest {
+            namespaces: Namespaces::All,
+            operations: Vec::new(),
+            follow: Follow::Nothing,
+        }
+    }
+}
+
+/// The session of a retryable write or of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// `lsid.id`.
+    pub session: u128,
+    /// `txnNumber`.
+    pub number: i64,
+    /// Whether it is a transaction.
+    pub is_transaction: bool,
+}
+
+impl Origin {
+    fn of(entry: &Entry<'_>) -> Option<Origin> {
+        Some(Origin {
+            session: u128::from_be_bytes(raw::find(entry.lsid?, "id").ok()??.uuid()?),
+            number: entry.txn_number?,
+            is_transaction: entry.op == Op::Command && entry.batch == Batch::Unmarked,
+        })
+    }
+
+    /// What all changes of one transaction share.
+    pub(super) fn id(self) -> (u128, i64) {
+        (self.session, self.number)
+    }
+}
+
+/// What a change does.
+#[derive(Clone, Debug)]
+pub enum Detail {
+    /// It changes a document. The record keeps its oplog slice in memory.
+    Document(DocumentKey, Record),
+    /// It changes a collection.
+    Definition(Box<Redefined>),
+}
+
+/// A change of a collection.
+#[derive(Clone, Debug)]
+pub struct Redefined {
+    /// The collection before, if it existed and its definition can be read.
+    pub before: Option<PointInTimeCollection>,
+    /// The names of the indexes that are created or dropped.
+    pub indexes: Vec<String>,
+}
+
 /// One change.
 #[derive(Clone, Debug)]
 pub struct Event {
@@ -59,10 +115,23 @@ pub struct Event {
     pub namespace: Namespace,
     /// The new name, after a rename.
     pub renamed_to: Option<Namespace>,
-    /// The document before, if it is followed.
-    pub before: Option<Bytes>,
+    /// The UUID of its collection.
+    pub collection: CollectionUuid,
+    /// Its session, if the oplog has one.
+    pub origin: Option<Origin>,
+    /// Whether a migration wrote it, so that users see no change.
+    pub is_migration: bool,
+    /// What it does.
+    pub detail: Detail,
     /// The document afterwards, if it is followed.
     pub after: Option<Bytes>,
+}
+
+impl Event {
+    /// Whether its collection has one of these names, before or afterwards.
+    pub fn is_in(&self, names: &Namespaces) -> bool {
+        names.contains(&self.namespace) || self.renamed_to.as_ref().is_some_and(|to| names.contains(to))
+    }
 }
 
 /// Actions of several entries. Their parts were events.
@@ -86,8 +155,10 @@ pub struct Replay<'a> {
     unread: Bytes,
     /// The current entry.
     position: Optime,
-    /// The instant that shows the current entry; `None` if a migration wrote it.
-    visible_at: Option<Ts>,
+    /// The instant that shows the current entry.
+    visible_at: Ts,
+    origin: Option<Origin>,
+    is_migration: bool,
     /// The effects of the current entry that are not applied yet.
     effects: VecDeque<Effect>,
     databases: DroppedDatabases,
@@ -112,7 +183,9 @@ impl<'a> Replay<'a> {
             until,
             unread: Bytes::new(),
             position: head.applied(),
-            visible_at: None,
+            visible_at: Ts::ZERO,
+            origin: None,
+            is_migration: false,
             effects: VecDeque::new(),
             databases: DroppedDatabases::default(),
             renames: Renames::default(),
@@ -186,7 +259,8 @@ impl<'a> Replay<'a> {
         if entry.position.ts > self.until {
             return Ok(());
         }
-        self.visible_at = (!entry.from_migrate).then(|| commit_time(&entry).unwrap_or(entry.position.ts));
+        self.visible_at = commit_time(&entry).unwrap_or(entry.position.ts);
+        (self.origin, self.is_migration) = (Origin::of(&entry), entry.from_migrate);
         if entry.op == Op::Command && entry.command().is_ok_and(|command| command.name == b"dropDatabase") {
             let name = String::from_utf8_lossy(entry.ns);
             self.databases.end(name.trim_end_matches(".$cmd"), entry.position.ts);
@@ -233,7 +307,7 @@ impl<'a> Replay<'a> {
             _ => None,
         };
         self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
-        Ok(event.map(|event| Event { before, after, ..event }))
+        Ok(event.map(|event| Event { after, ..event }))
     }
 
     fn follow_actions(&mut self, uuid: CollectionUuid, effect: &Effect) {
@@ -283,7 +357,7 @@ impl<'a> Replay<'a> {
             Interest {
                 namespaces, operations, ..
             },
-        ) = (self.visible_at?, self.interest);
+        ) = (self.visible_at, self.interest);
         let (namespace, renamed_to) = match effect {
             Effect::Create { namespace, .. } => (namespace, None),
             Effect::Rename { to, .. } => (self.head.collection(uuid)?.namespace(), Some(to)),
@@ -296,9 +370,38 @@ impl<'a> Replay<'a> {
             operation,
             namespace: namespace.clone(),
             renamed_to: renamed_to.cloned(),
-            before: None,
+            collection: uuid,
+            origin: self.origin,
+            is_migration: self.is_migration,
+            detail: self.detail(uuid, effect),
             after: None,
         })
+    }
+
+    fn detail(&self, uuid: CollectionUuid, effect: &Effect) -> Detail {
+        let indexes = match effect {
+            Effect::Put { key, doc, .. } => {
+                let (doc, place) = (doc.clone(), CappedOrder::None);
+                return Detail::Document(key.clone(), Record::Document { doc, place });
+            }
+            Effect::Change { key, change, .. } => {
+                return Detail::Document(key.clone(), Record::Changes(vec![change.clone()]));
+            }
+            Effect::Delete { key, .. } => return Detail::Document(key.clone(), Record::Deleted),
+            Effect::CreateIndexes { specs, .. } => specs.iter().flat_map(|spec| index_name(spec)).collect(),
+            Effect::DropIndex { name, .. } => vec![&name[..]],
+            _ => Vec::new(),
+        };
+        Detail::Definition(Box::new(Redefined {
+            before: self
+                .head
+                .collection(uuid)
+                .and_then(|found| described(found, Count::default()).ok()),
+            indexes: indexes
+                .into_iter()
+                .map(|name| String::from_utf8_lossy(name).into_owned())
+                .collect(),
+        }))
     }
 }
 

@@ -15,6 +15,22 @@ pub struct Stretch {
     pub until: Ts,
 }
 
+impl Stretch {
+    /// The stretch with up to so many seconds before it, as far as its image allows.
+    pub fn begun_earlier(&self, seconds: u32) -> Stretch {
+        let base = self.start.base.clone();
+        let until = Ts::new(self.start.until.seconds().saturating_sub(seconds), 0).max(base.at.ts);
+        Stretch {
+            start: Plan {
+                verbatim: until == base.at.ts,
+                base,
+                until,
+            },
+            until: self.until,
+        }
+    }
+}
+
 /// The stretches that cover everything restorable from `since` to `until`, oldest first.
 pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: Ts) -> Vec<Stretch> {
     let reach = |base| Some((base, restorable(std::slice::from_ref(base), ranges).first()?.to));

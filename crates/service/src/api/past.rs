@@ -1,12 +1,14 @@
-//! Reading the past, and rewinding to it. The audit log names collections, but no filters or ids: those are users' data,
+//! Reading the past, and taking changes back. The audit log names collections, but no filters or ids: those are users' data,
 //! and the control state is not encrypted.
 
 use actix_web::HttpResponse;
+use headwater_api::runs::Author;
 use headwater_backup::base::archive::ArchiveStream;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, ScanRequest, VersionsRequest,
 };
 use headwater_protocol::redact;
+use headwater_protocol::undo::UndoRequest;
 
 use crate::access::Authorized;
 use crate::archive::{Archive, streamed};
@@ -24,6 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/versions", Restore, "history", "Lists the versions of a document. Each line of the answer is a `PastLine`.", versions),
         post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time, or one with the live database. Each line of the answer is a `PastLine`.", diff),
         post("/api/v1/deployments/{name}/rewind", Restore, "rewind", "Returns a collection at the source to an earlier state. Each line of the answer is a `PastLine`.", rewind),
+        post("/api/v1/deployments/{name}/undo", Restore, "undo", "Takes back selected changes at the source, and keeps all others. Each line of the answer is a `PastLine`.", undo),
     ]
 }
 
@@ -49,13 +52,16 @@ fn audit(request: &Authorized, about: String) {
     });
 }
 
-fn audit_read(request: &Authorized, namespaces: &str) {
-    let namespaces = if namespaces.is_empty() {
+fn or_all(namespaces: &str) -> &str {
+    if namespaces.is_empty() {
         "all collections"
     } else {
         namespaces
-    };
-    audit(request, format!("began to read {namespaces}"));
+    }
+}
+
+fn audit_read(request: &Authorized, namespaces: &str) {
+    audit(request, format!("began to read {}", or_all(namespaces)));
 }
 
 async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {
@@ -108,5 +114,38 @@ async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
         &request,
         format!("began {action} {} on {}", body.namespace, redact::hosts(&body.uri)),
     );
-    Ok(Lines(request.api.past.rewind(&request.deployment()?, body).await?))
+    Ok(Lines(
+        request
+            .api
+            .past
+            .rewind(&request.deployment()?, body, author(&request))
+            .await?,
+    ))
+}
+
+async fn undo(request: Authorized, body: UndoRequest) -> Answer<Lines> {
+    let action = if body.dry_run { "a dry run for" } else { "to undo" };
+    let namespaces = body.selection.namespaces.join(", ");
+    audit(
+        &request,
+        format!(
+            "began {action} changes in {} on {}",
+            or_all(&namespaces),
+            redact::hosts(&body.uri)
+        ),
+    );
+    Ok(Lines(
+        request
+            .api
+            .past
+            .undo(&request.deployment()?, body, author(&request))
+            .await?,
+    ))
+}
+
+fn author(request: &Authorized) -> Author {
+    Author {
+        access: request.api.access.clone(),
+        caller: request.caller.clone(),
+    }
 }

@@ -3,9 +3,10 @@
 //!
 //! - [`mod@answer`]: runs a request within its limits, and streams its lines.
 //! - [`mod@reading`]: opens a deployment at an instant; [`mod@recent`] keeps it for a while.
-//! - [`mod@search`]: searches the oplog.
+//! - [`mod@search`]: searches the oplog; [`mod@undo`] plans how changes in it are taken back.
 
 pub mod answer;
 pub mod reading;
 mod recent;
 pub mod search;
+mod undo;

@@ -1,7 +1,7 @@
 //! Opens a deployment at an instant, with the images that a restore would choose.
 //!
 //! The control state does not keep these images for the reader: that would take two commands for each query. An image
-//! that expires meanwhile stays readable until a groom, and after that [`Reading::run`] continues with another image.
+//! that expires meanwhile stays readable until a groom, and after that the request continues with another image.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +11,12 @@ use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::DiffRequest;
 use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::dataset::Dataset;
 use headwater_restore::past::meter::Meter;
-use headwater_restore::past::{Lines, Resumable};
+use headwater_restore::past::{Lines, Resumable, diff};
 use headwater_restore::plan::{Base, Plan};
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
@@ -83,7 +84,8 @@ pub struct Reading {
     pub subject: Subject,
     /// Counts what it has read.
     pub meter: Arc<Meter>,
-    pub(super) scratch: Arc<dyn Blocks>,
+    /// Takes what does not fit into memory.
+    pub scratch: Arc<dyn Blocks>,
     recent: Arc<Recent>,
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
 }
@@ -99,15 +101,20 @@ impl Reading {
         }
     }
 
+    /// The same request with a newer view of its subject.
+    pub fn of(&self, subject: Subject) -> Reading {
+        Reading::new(subject, self.scratch.clone(), self.meter.clone(), self.recent.clone())
+    }
+
     /// The subject at an instant, with the documents of some collections.
     pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, Refusal> {
-        self.open_of(&self.subject, at, names, None).await
+        self.open_of(at, names, None).await
     }
 
     /// Like [`Reading::open`], for a reader of the documents with these keys. Other documents may be out of date.
     pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, Refusal> {
         let names = Namespaces::One(name.clone());
-        let dataset = self.open_of(&self.subject, at, &names, Some(keys)).await?;
+        let dataset = self.open_of(at, &names, Some(keys)).await?;
         // Before 5.0, only all inserts into a capped collection show which documents it has lost.
         match dataset.is_capped(name) {
             true => self.open(at, &names).await,
@@ -115,15 +122,8 @@ impl Reading {
         }
     }
 
-    /// Opens an instant of a subject, which may be a newer view of the request's own.
-    pub async fn open_of(
-        &self,
-        subject: &Subject,
-        at: &At,
-        names: &Namespaces,
-        keys: Option<&Keys>,
-    ) -> Result<Dataset, Refusal> {
-        let members = match subject {
+    async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, Refusal> {
+        let members = match &self.subject {
             Subject::Set(set) => return self.open_set(set, at, names, keys).await,
             Subject::Cluster(members) => members,
         };
@@ -158,11 +158,51 @@ impl Reading {
                 work.resume(&dataset, out).await
             };
             match attempt.await {
-                Err(refusal) if self.is_from_expiry(&refusal) => self.opened.lock().clear(),
+                Err(refusal) if self.continues_after(&refusal) => {}
                 outcome => return outcome,
             }
+        }
+    }
+
+    /// Compares two instants, and like [`Reading::run`] continues after the last document that was sent.
+    pub async fn diff(&self, mut request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), Refusal> {
+        let mut progress = diff::Progress::default();
+        loop {
+            let attempt = async {
+                let (from, to) = (
+                    self.open(&request.from, names).await?,
+                    self.open(&request.to, names).await?,
+                );
+                (request.from, request.to) = (At::Position(from.at.into()), At::Position(to.at.into()));
+                diff::run(names, [&from, &to], request.show, &mut progress, out).await
+            };
+            match attempt.await {
+                Err(refusal) if self.continues_after(&refusal) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Runs work that has results only at its end, and starts it again if its image is removed meanwhile.
+    pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        loop {
+            match work().await {
+                Err(refusal) if self.continues_after(&refusal) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn continues_after(&self, refusal: &Refusal) -> bool {
+        let continues = self.is_from_expiry(refusal);
+        if continues {
+            self.opened.lock().clear();
             tracing::info!("a request about the past continues with another image, because its own has expired");
         }
+        continues
     }
 
     /// Opens no more of an instant than `work` reads.
@@ -171,7 +211,7 @@ impl Reading {
         if let Some(keys) = work.keys(None) {
             let dataset = match &names {
                 Namespaces::One(name) => self.open_keys(at, name, &keys).await?,
-                _ => self.open_of(&self.subject, at, &names, Some(&keys)).await?,
+                _ => self.open_of(at, &names, Some(&keys)).await?,
             };
             if work.keys(Some(&dataset)) == Some(keys) {
                 return Ok(dataset);

@@ -12,7 +12,10 @@ use headwater_restore::materialize::select;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::Lines;
 use headwater_restore::past::bursts::Bursts;
+use headwater_restore::past::dataset::Dataset;
+use headwater_restore::past::journal::{Followed, Journal};
 use headwater_restore::past::replay::{Follow, Interest, Replay};
+use headwater_restore::past::selector::Selector;
 use headwater_restore::past::stretches::{Stretch, stretches};
 use headwater_restore::past::versions::Versions;
 use headwater_restore::plan::{Restorable, restorable};
@@ -31,32 +34,48 @@ const RECENT_SECONDS: u32 = 3600;
 const IDLE_SECONDS: u32 = 20;
 
 /// The stretches of each replica set.
-type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
+pub(super) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
 
 impl Reading {
     /// Sends the bursts that a request asks for.
-    pub async fn changes(
-        &self,
-        request: &ChangesRequest,
-        mut bursts: Bursts,
-        interest: &Interest,
-        out: &Lines,
-    ) -> Result<(), Refusal> {
-        let window = self.window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS, out);
-        for (set, stretches) in window.await? {
+    pub async fn changes(&self, request: &ChangesRequest, selector: &Selector, out: &Lines) -> Result<(), Refusal> {
+        let (window, coverage) = self
+            .window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS)
+            .await?;
+        let reads_documents = selector.has_filter() || request.example;
+        let interest = Interest {
+            namespaces: selector.namespaces.clone(),
+            operations: request.operations.clone(),
+            follow: Follow::Nothing,
+        };
+        let (mut bursts, mut searched) = (Bursts::default(), 0);
+        for (set, stretches) in window {
             for stretch in &stretches {
-                let Some(mut replay) = self.start_replay(set, stretch, interest, out).await? else {
-                    continue;
-                };
-                while let Some(event) = replay.next().await? {
-                    bursts.add(event)?;
+                searched = searched.max(stretch.until.seconds() - stretches[0].start.until.seconds());
+                if reads_documents {
+                    self.count_matching(set, stretch, selector, &mut bursts, out).await?;
+                } else if let Some(mut replay) = self.start_replay(set, stretch, &interest, out).await? {
+                    while let Some(event) = replay.next().await? {
+                        if selector.admits(&event) {
+                            bursts.add(event)?;
+                        }
+                    }
+                    bursts.add_actions(replay.into_actions());
                 }
-                bursts.add_actions(replay.into_actions());
             }
         }
-        let (found, left_out) = bursts.finish(request.limit.map_or(usize::MAX, |limit| limit as usize));
+        let example = bursts
+            .example
+            .take()
+            .filter(|_| request.example)
+            .map(PastLine::Difference);
+        let limit = request.limit.map_or(usize::MAX, |limit| limit as usize);
+        let (found, left_out) = bursts.finish(limit, &request.selection(), searched);
+        for line in coverage.into_iter().chain(example) {
+            out.send(line).await?;
+        }
         for burst in found {
-            out.send(PastLine::Burst(burst)).await?;
+            out.send(PastLine::Burst(Box::new(burst))).await?;
         }
         if left_out > 0 {
             out.remark(format!(
@@ -65,6 +84,52 @@ impl Reading {
             .await?;
         }
         Ok(())
+    }
+
+    /// Counts the changes of documents in a stretch that meet the filters.
+    async fn count_matching(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        stretch: &Stretch,
+        selector: &Selector,
+        bursts: &mut Bursts,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        let (everything, mut followed) = (Interest::everything(), Followed::new());
+        let histories = loop {
+            let Some(mut replay) = self.start_replay(set, stretch, &everything, out).await? else {
+                return Ok(());
+            };
+            let mut journal = Journal::new(&self.scratch, followed.clone());
+            while let Some(event) = replay.next().await? {
+                let is_chosen = event.is_in(&selector.namespaces);
+                if is_chosen || journal.follows(event.collection) {
+                    let is_candidate = is_chosen && selector.admits(&event);
+                    journal.add(event, 0, is_candidate).await?;
+                }
+            }
+            let histories = journal.finish();
+            if histories.renamed == followed {
+                break histories;
+            }
+            followed = histories.renamed;
+        };
+        let start = self
+            .materialize(
+                set,
+                &stretch.start,
+                &histories.names()?,
+                Uuids::new(),
+                self.scratch.clone(),
+            )
+            .await?;
+        bursts
+            .add_matching(
+                &histories,
+                &Dataset::of_replica_set(stretch.start.until, start),
+                selector,
+            )
+            .await
     }
 
     /// Sends the versions of one document.
@@ -81,8 +146,8 @@ impl Reading {
             operations: vec![Insert, Update, Delete, Drop, Rename],
             follow: Follow::Key(key.clone()),
         };
-        let window = self
-            .window(request.since.as_ref(), request.until.as_ref(), u32::MAX, out)
+        let (window, coverage) = self
+            .window(request.since.as_ref(), request.until.as_ref(), u32::MAX)
             .await?;
         let mut versions = Versions::default();
         // Instants at which the whole deployment is read, because one shard cannot know whether it holds an orphan.
@@ -95,6 +160,7 @@ impl Reading {
                 };
                 while let Some(event) = replay.next().await? {
                     let document = match &self.subject {
+                        _ if event.is_migration => continue,
                         _ if event.operation.is_of_document() => event.after,
                         Subject::Set(_) => replay.document(name, key).await?,
                         Subject::Cluster(_) => {
@@ -129,6 +195,9 @@ impl Reading {
                 Err(refusal) => return Err(refusal),
             }
         }
+        for line in coverage {
+            out.send(line).await?;
+        }
         for version in versions.finish() {
             out.send(PastLine::Version(version?)).await?;
         }
@@ -136,7 +205,7 @@ impl Reading {
     }
 
     /// `None` for a snapshot without oplog after it.
-    async fn start_replay<'a>(
+    pub(super) async fn start_replay<'a>(
         &'a self,
         set: &Arc<ReplicaSetContext>,
         stretch: &Stretch,
@@ -147,12 +216,17 @@ impl Reading {
             return Ok(None);
         }
         let oplog = set.oplog_to_read(stretch.start.incarnation()).await?;
-        let with = |names: &'static Namespaces| {
-            self.materialize(set, &stretch.start, names, Uuids::new(), self.scratch.clone())
-        };
         let (start, selection) = match &interest.follow {
-            Follow::Nothing => (with(&Namespaces::Nothing).await?, Selection::default()),
-            Follow::Everything => (with(&Namespaces::All).await?, Selection::default()),
+            Follow::Nothing => {
+                let start = self.materialize(
+                    set,
+                    &stretch.start,
+                    &Namespaces::Nothing,
+                    Uuids::new(),
+                    self.scratch.clone(),
+                );
+                (start.await?, Selection::default())
+            }
             Follow::Key(key) => {
                 let keys = [key.clone()].into();
                 let start = self.materialize_keys(set, &stretch.start, &keys).await?;
@@ -171,14 +245,13 @@ impl Reading {
         Ok(Some(Replay::new(start, reader, stretch.until, interest, &self.meter)))
     }
 
-    /// Chooses what is searched, and reports it with its gaps. Without `since` the search covers the last `seconds`.
-    async fn window(
+    /// Chooses what is searched, with the lines that report it and its gaps. Without `since` the search covers the last `seconds`.
+    pub(super) async fn window(
         &self,
         since: Option<&At>,
         until: Option<&At>,
         seconds: u32,
-        out: &Lines,
-    ) -> Result<Window<'_>, Refusal> {
+    ) -> Result<(Window<'_>, Vec<PastLine>), Refusal> {
         let (mut stored, mut newest) = (Vec::new(), Ts::ZERO);
         for set in self.subject.sets() {
             let (bases, ranges, _) = inventory(set).await?;
@@ -203,10 +276,8 @@ impl Reading {
             .into_iter()
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
             .collect();
-        for line in coverage(&window, &self.eras(&window).await)? {
-            out.send(line).await?;
-        }
-        Ok(window)
+        let lines = coverage(&window, &self.eras(&window).await)?;
+        Ok((window, lines))
     }
 
     /// The eras of a cluster within a window, as far as they can be read.
@@ -227,7 +298,7 @@ impl Reading {
     }
 
     /// An end of a search, which need not be restorable. A time gets `ordinal` as its place within the second.
-    async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, Refusal> {
+    pub(super) async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, Refusal> {
         Ok(match at {
             At::Latest => newest,
             At::Position(position) => (*position).into(),

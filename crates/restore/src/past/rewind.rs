@@ -3,7 +3,7 @@
 //! The plan is the difference between that state and the newest one in the backup, so the source is not scanned. A rewind
 //! keeps no progress: its own writes reach the backup, and the next one finds only what is left.
 
-mod writes;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_head::live::is_users;
@@ -11,14 +11,14 @@ use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::raw;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{Operation, PastLine, RewindView};
+use headwater_store::blocks::Blocks;
 
 use super::Lines;
 use super::dataset::{ByKey, Dataset};
 use super::diff::{Difference, Differences, defined, redefined};
-use crate::routing::{ShardKey, Table};
-use writes::{Batch, Outcome};
-
-pub use writes::LiveCollection;
+use super::writer::graph::Graph;
+use super::writer::plan::{Destination, Planner, Write};
+use super::writer::{Outcome, Purpose, Session, Writes};
 
 /// How many of the server's refusals are quoted; the others usually have the same cause.
 const REFUSALS_SHOWN: u64 = 5;
@@ -137,9 +137,14 @@ impl Rewind {
         Ok(remarks)
     }
 
-    /// Counts what the rewind would write.
-    pub async fn plan(&self) -> Result<RewindView, Refusal> {
-        let (mut view, mut steps) = (RewindView::default(), self.steps()?);
+    /// What the rewind would write.
+    pub async fn plan(&self, scratch: &Arc<dyn Blocks>) -> Result<(RewindView, Writes), Refusal> {
+        let (mut view, mut steps, mut planner) = (RewindView::default(), self.steps()?, Planner::new(scratch));
+        let destination = planner.destination(Destination::new(
+            self.namespace.clone(),
+            &self.present,
+            Some(&self.namespace),
+        ));
         while let Some((difference, is_undone)) = steps.next().await? {
             match difference.operation() {
                 _ if !is_undone => view.kept += 1,
@@ -147,61 +152,66 @@ impl Rewind {
                 Operation::Delete => view.insert += 1,
                 _ => view.replace += 1,
             }
+            if is_undone {
+                let number = view.delete + view.insert + view.replace;
+                planner
+                    .add(&Write {
+                        number,
+                        destination,
+                        present: difference.after,
+                        wanted: difference.before,
+                    })
+                    .await?;
+            }
         }
-        Ok(view)
+        Ok((view, planner.finish(Graph::default()).await?))
+    }
+}
+
+/// Carries out a plan, keeps `view` current, and sends it before the first batch and after each.
+pub async fn write(
+    writes: &Writes,
+    session: &mut Session<'_>,
+    view: &mut RewindView,
+    out: &Lines,
+) -> Result<(), Refusal> {
+    let mut rewinding = Rewinding { view, out };
+    rewinding.report().await?;
+    writes.carry_out(session, &mut rewinding).await
+}
+
+struct Rewinding<'a> {
+    view: &'a mut RewindView,
+    out: &'a Lines,
+}
+
+impl Purpose for Rewinding<'_> {
+    type Conflict = ();
+
+    const FOLLOWS_MOVES: bool = false;
+
+    /// A rewind leaves out every document that has changed since its plan.
+    fn reconcile(&self, _: &Write, _: Option<&Bytes>) -> Result<Option<Bytes>, ()> {
+        Err(())
     }
 
-    /// Carries out a plan, and sends the progress after each batch.
-    pub async fn write(&self, live: &LiveCollection, mut view: RewindView, out: &Lines) -> Result<(), Refusal> {
-        // In this order, the values of unique indexes are freed before the documents that had them come back.
-        let rounds = [
-            (Operation::Insert, view.delete),
-            (Operation::Update, view.replace),
-            (Operation::Delete, view.insert),
-        ];
-        let shard_key = self.present.chunks(&self.namespace).map(Table::key);
-        for (undone, planned) in rounds {
-            if planned == 0 {
-                continue;
+    async fn record(&mut self, _: &Namespace, _: &Write, outcome: Outcome<()>) -> Result<(), Refusal> {
+        match outcome {
+            Outcome::Written => self.view.written += 1,
+            Outcome::Rejected(reason) => {
+                self.view.refused += 1;
+                if self.view.refused <= REFUSALS_SHOWN {
+                    self.out
+                        .remark(format!("the server refused a document: {reason}"))
+                        .await?;
+                }
             }
-            let (mut steps, mut batch) = (self.steps()?, Batch::new(undone));
-            while let Some((difference, is_undone)) = steps.next().await? {
-                if !is_undone || difference.operation() != undone {
-                    continue;
-                }
-                let Some(statement) = live.statement(&difference, shard_key).await? else {
-                    view.skipped += 1;
-                    continue;
-                };
-                if shard_key.is_some_and(|key| changes_shard_key(&difference, key)) {
-                    report(live.write_alone(statement).await?, &mut view, out).await?;
-                    continue;
-                }
-                if !batch.fits(&statement) {
-                    let full = std::mem::replace(&mut batch, Batch::new(undone));
-                    report(live.write(full).await?, &mut view, out).await?;
-                }
-                batch.push(statement);
-            }
-            report(live.write(batch).await?, &mut view, out).await?;
+            Outcome::AlreadyRight | Outcome::Changed(()) | Outcome::HeldBack | Outcome::Busy => self.view.skipped += 1,
         }
         Ok(())
     }
-}
 
-fn changes_shard_key(difference: &Difference, key: &ShardKey) -> bool {
-    let both = difference.before.as_ref().zip(difference.after.as_ref());
-    both.is_some_and(|(before, after)| key.of_document(before) != key.of_document(after))
-}
-
-async fn report(outcome: Outcome, view: &mut RewindView, out: &Lines) -> Result<(), Refusal> {
-    view.written += outcome.written;
-    view.skipped += outcome.skipped;
-    for reason in outcome.refused {
-        view.refused += 1;
-        if view.refused <= REFUSALS_SHOWN {
-            out.remark(format!("the server refused a document: {reason}")).await?;
-        }
+    async fn report(&mut self) -> Result<(), Refusal> {
+        self.out.send(PastLine::Rewind(self.view.clone())).await
     }
-    out.send(PastLine::Rewind(view.clone())).await
 }

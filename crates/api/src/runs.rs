@@ -1,0 +1,99 @@
+//! Records each run of undo and rewind in the audit log: an entry before its first write, and its counts at the end.
+
+use std::sync::Arc;
+
+use headwater_host::Host;
+use headwater_model::{DeploymentName, limits};
+use headwater_protocol::agent::Refusal;
+use headwater_restore::past::runs::Run;
+
+use crate::access::{Access, Principal};
+use crate::audit::{AuditOutcome, AuditTicket};
+use crate::past::Past;
+
+/// Who asks for a run, and the log that records it.
+pub struct Author {
+    /// The audit log.
+    pub access: Arc<Access>,
+    /// The caller.
+    pub caller: Principal,
+}
+
+/// A run whose entry has no outcome yet. Dropping it records one, so a run that ends with its connection has one too.
+pub(crate) struct Running<V> {
+    /// The counts so far.
+    pub view: V,
+    is_finished: bool,
+    summary: fn(&V) -> String,
+    ticket: AuditTicket,
+    access: Arc<Access>,
+    host: Host,
+}
+
+impl Past {
+    /// Records a run. If this fails, it must not write.
+    pub(crate) async fn begin_run<V>(
+        &self,
+        Author { access, caller }: Author,
+        (name, what): (&DeploymentName, &str),
+        run: Run,
+        view: V,
+        summary: fn(&V) -> String,
+    ) -> Result<Running<V>, Refusal> {
+        let ticket = access
+            .begin_audit(
+                &caller,
+                &format!("{what} run {}", run.id),
+                &run.path(),
+                Some(name.clone()),
+            )
+            .await?;
+        Ok(Running {
+            view,
+            is_finished: false,
+            summary,
+            ticket,
+            access,
+            host: self.ctx.host.clone(),
+        })
+    }
+
+    /// The recorded runs of a deployment, each with whether it may still be writing.
+    pub(crate) fn runs(&self, name: &DeploymentName) -> Vec<(Run, bool)> {
+        let (state, now) = (self.ctx.control.state(), self.ctx.now_ms());
+        let entries = state
+            .audit
+            .values()
+            .filter(|entry| entry.deployment.as_ref() == Some(name));
+        let runs = entries.filter_map(|entry| {
+            let is_recent = now.abs_diff(entry.at_ms) / 1000 < limits::PAST_MAX_SECONDS;
+            Some((Run::of_path(&entry.path)?, entry.outcome.is_none() && is_recent))
+        });
+        runs.collect()
+    }
+}
+
+impl<V> Running<V> {
+    /// Records that the run has done all that it could.
+    pub async fn finish(mut self) {
+        let outcome = self.outcome("finished");
+        self.access.end_audit(self.ticket, outcome).await;
+        self.is_finished = true;
+    }
+
+    fn outcome(&self, end: &str) -> AuditOutcome {
+        AuditOutcome {
+            outcome: format!("{end}: {}", (self.summary)(&self.view)),
+            ..AuditOutcome::default()
+        }
+    }
+}
+
+impl<V> Drop for Running<V> {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            let (access, ticket, outcome) = (self.access.clone(), self.ticket, self.outcome("stopped"));
+            self.host.spawn(async move { access.end_audit(ticket, outcome).await });
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Takes back selected changes at the source. The order: the backup has caught up → plan → run recorded → first write.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_backup::base::archive::ArchiveStream;
+use headwater_backup::replica_set::catch_up::Patience;
+use headwater_backup::restores::past::answer::answer;
+use headwater_backup::restores::past::reading::Reading;
+use headwater_model::DeploymentName;
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::undo::{UndoRequest, UndoView};
+use headwater_restore::past::Lines;
+use headwater_restore::past::live::LiveDatabase;
+use headwater_restore::past::runs::{Run, RunId};
+use headwater_restore::past::undo::Intent;
+use headwater_restore::past::writer::Session;
+
+use crate::past::Past;
+use crate::runs::Author;
+
+impl Past {
+    /// Plans an undo, and carries it out unless it is a dry run.
+    pub async fn undo(
+        self: &Arc<Self>,
+        name: &DeploymentName,
+        request: UndoRequest,
+        author: Author,
+    ) -> Result<ArchiveStream, Refusal> {
+        let (intent, options) = (Intent::new(&request)?, request.options.clone());
+        let subject = self.subject_to_write(name, &options).await?;
+        let since = self.since(name, request.selection.since.as_ref(), &intent.selector.written_by)?;
+        let since = since.ok_or_else(|| {
+            Refusal::invalid("an undo needs --since or --written-by; `headwater changes` prints the command")
+        })?;
+        let (past, name) = (self.clone(), name.clone());
+        answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
+            past.run_undo(&name, (request, intent, since), author, &reading, &out)
+                .await
+        })
+        .await
+    }
+
+    /// Where a selection begins: as it says, or before the first of the runs that it names.
+    pub(crate) fn since(
+        &self,
+        name: &DeploymentName,
+        given: Option<&At>,
+        written_by: &[RunId],
+    ) -> Result<Option<At>, Refusal> {
+        if given.is_some() {
+            return Ok(given.cloned());
+        }
+        let runs = self.runs(name);
+        let begins = written_by.iter().map(|id| {
+            let begin = runs.iter().find_map(|(run, _)| (run.id == *id).then_some(run.planned));
+            begin.ok_or_else(|| {
+                Refusal::new(
+                    RefusalKind::NotFound,
+                    format!("the audit log has no run {id} of {name}; for an old one, give --since too"),
+                )
+            })
+        });
+        Ok(begins
+            .collect::<Result<BTreeSet<_>, _>>()?
+            .first()
+            .map(|begin| At::Position((*begin).into())))
+    }
+
+    async fn run_undo(
+        &self,
+        name: &DeploymentName,
+        (request, mut intent, since): (UndoRequest, Intent, At),
+        author: Author,
+        reading: &Reading,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        let live = LiveDatabase::connect(&request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        // The plan will have all writes of these runs.
+        let ended: BTreeSet<RunId> = self
+            .runs(name)
+            .iter()
+            .filter_map(|(run, is_writing)| (!is_writing).then_some(run.id))
+            .collect();
+        let present = self.present.present(name, None, Patience::Long).await;
+        let reading = reading.of(self.subject(name, &request.options).await?);
+        if let Some(behind) = present.behind(reading.subject.latest().await?) {
+            let message = format!(
+                "an undo needs the source's last writes in the backup: {}",
+                behind.reason
+            );
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        intent.runs = self.runs(name).into_iter().map(|(run, _)| (run.id, run)).collect();
+        let until = request.selection.until.unwrap_or(At::Latest);
+        let plan = reading.plan_undo(&intent, &since, &until, out).await?;
+        plan.check(&live, out).await?;
+        plan.announce(out).await?;
+        if request.dry_run || !plan.has_work() {
+            return Ok(());
+        }
+        let mut session = Session::start(&live).await?;
+        let (id, since, until) = (session.run, plan.since, plan.until);
+        let run = Run {
+            id,
+            since,
+            until,
+            planned: plan.end,
+            reverts: intent.selector.written_by.clone(),
+        };
+        let view = UndoView {
+            run: Some(id.to_string()),
+            ..plan.view.clone()
+        };
+        let mut running = self.begin_run(author, (name, "undo"), run, view, summary).await?;
+        let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
+        let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
+        plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
+            .await?;
+        running.finish().await;
+        Ok(())
+    }
+}
+
+fn summary(view: &UndoView) -> String {
+    let (conflicts, names) = (view.conflicts + view.definition_conflicts, view.namespaces.join(", "));
+    format!(
+        "written {} of {}, conflicts {conflicts}, in {names}",
+        view.written, view.write
+    )
+}

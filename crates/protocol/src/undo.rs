@@ -1,0 +1,148 @@
+//! The messages that select changes in the stored oplog, and take them back. Values travel as in [`crate::past`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::At;
+use crate::past::{DocumentDiff, Operation, ReadOptions};
+
+/// A set of changes. A change is selected if it meets every field that is given.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Selection {
+    /// Patterns such as `shop.*`, for the names that the collections had then; all collections of users by default.
+    #[serde(default)]
+    pub namespaces: Vec<String>,
+    /// The operations; all by default.
+    #[serde(default)]
+    pub operations: Vec<Operation>,
+    /// Only changes after this point in time. It is required without `written_by`.
+    pub since: Option<At>,
+    /// Only changes up to and including this point in time.
+    pub until: Option<At>,
+    /// Only updates of exactly the paths in one of these lists, such as `a,b.c`; `*` stands for a whole document.
+    #[serde(default)]
+    pub fields: Vec<String>,
+    /// `none`, `any`, or the id of a session.
+    pub session: Option<String>,
+    /// The id of a session and a transaction number, as `ID:N`.
+    pub transaction: Option<String>,
+    /// A filter that the document must match before or after the change.
+    pub filter: Option<String>,
+    /// A filter that it must match before the change.
+    pub filter_before: Option<String>,
+    /// A filter that it must match after the change.
+    pub filter_after: Option<String>,
+    /// Only the writes of these runs of undo or rewind.
+    #[serde(default)]
+    pub written_by: Vec<String>,
+}
+
+/// Takes back the selected changes at the source, and keeps all others.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UndoRequest {
+    /// The changes.
+    pub selection: Selection,
+    /// The connection string of the source, with a user that may write to the collections.
+    pub uri: String,
+    /// Paths of whole numbers whose later changes are increments.
+    #[serde(default)]
+    pub counters: Vec<String>,
+    /// Paths that stay as the source has them.
+    #[serde(default)]
+    pub keep_fields: Vec<String>,
+    /// The value that wins a conflict. By default the document is not written.
+    pub prefer: Option<Preference>,
+    /// The values of `_id` to which `prefer` applies; all by default.
+    #[serde(default)]
+    pub ids: Vec<String>,
+    /// Whether only the plan is returned.
+    pub dry_run: bool,
+    /// The limits.
+    #[serde(default)]
+    pub options: ReadOptions,
+}
+
+/// The value that wins where a selected and a later change wrote the same path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Preference {
+    /// The value before the selected change.
+    Earlier,
+    /// The value of the later change.
+    Later,
+}
+
+/// The plan of an undo, and how far it is carried out. `documents` is always `write + already_right + conflicts`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UndoView {
+    /// The collections with selected changes.
+    pub namespaces: Vec<String>,
+    /// The selected changes.
+    pub changes: u64,
+    /// The documents that they changed.
+    pub documents: u64,
+    /// Documents to write. A document that becomes a conflict or right meanwhile no longer counts.
+    pub write: u64,
+    /// Planned writes that keep later changes.
+    pub merged: u64,
+    /// Documents that need no write.
+    pub already_right: u64,
+    /// Documents that stay as they are, each with a line `conflict`.
+    pub conflicts: u64,
+    /// Documents that are written.
+    pub written: u64,
+    /// What is done to collections, indexes and views, for people.
+    pub definitions: Vec<String>,
+    /// Collections, indexes and views that stay as they are, each with a line `conflict`.
+    pub definition_conflicts: u64,
+    /// One planned write: the `_id` and the fields that differ, as they are and as they will be.
+    pub example: Option<DocumentDiff>,
+    /// The id of this run, for `written_by`; null before the first write.
+    pub run: Option<String>,
+}
+
+/// Something that an undo leaves as it is. Long values are shortened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UndoConflict {
+    /// The collection.
+    pub namespace: String,
+    /// The value of `_id`; null for a definition.
+    pub id: Option<String>,
+    /// The cause.
+    pub kind: ConflictKind,
+    /// The path that a later write changed again.
+    pub path: Option<String>,
+    /// The values at that path, the server's reason, or a command that a person can run.
+    pub detail: String,
+}
+
+/// Why an undo leaves something as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ConflictKind {
+    /// A later write changed the same path.
+    ChangedAgain,
+    /// A later write deleted the updated document.
+    DeletedLater,
+    /// A later write inserted the deleted `_id`.
+    InsertedAgain,
+    /// A later write updated the inserted document.
+    ChangedLater,
+    /// The document can be written only together with another one, which has a conflict.
+    SameTransaction,
+    /// The oplog does not explain the document, for example because two shards have its `_id`.
+    Ambiguous,
+    /// Applications wrote the document during every attempt.
+    Busy,
+    /// The server rejected the write, for example because of a unique index or a validator.
+    Rejected,
+    /// An undo cannot do this to a collection, an index or a view, or cannot write to the collection.
+    Definition,
+}

@@ -1,0 +1,151 @@
+//! Sorts more rows than fit into memory. Full runs go to the request's scratch store, and readers merge them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use headwater_model::{BlockId, limits};
+use headwater_protocol::agent::Refusal;
+use headwater_store::blocks::Blocks;
+
+/// A sort key and a value.
+pub(super) type Row = (Bytes, Bytes);
+
+/// Memory of a row beside its bytes: two handles and two allocations.
+const ROW_OVERHEAD: usize = 128;
+
+/// Takes rows in any order. Rows with equal keys keep their order.
+pub(super) struct Spool {
+    sorted: Sorted,
+    bytes: usize,
+}
+
+/// Rows that can be read in the order of their keys, any number of times.
+pub(super) struct Sorted {
+    scratch: Arc<dyn Blocks>,
+    runs: Vec<Vec<BlockId>>,
+    /// The last run, which stays in memory.
+    rows: Vec<Row>,
+}
+
+impl Spool {
+    pub fn new(scratch: &Arc<dyn Blocks>) -> Spool {
+        Spool {
+            sorted: Sorted {
+                scratch: scratch.clone(),
+                runs: Vec::new(),
+                rows: Vec::new(),
+            },
+            bytes: 0,
+        }
+    }
+
+    pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), Refusal> {
+        self.bytes += key.capacity() + value.capacity() + ROW_OVERHEAD;
+        self.sorted.rows.push((key.into(), value.into()));
+        if self.bytes < limits::SPOOL_RUN_BYTES {
+            return Ok(());
+        }
+        self.bytes = 0;
+        let Sorted { scratch, runs, rows } = &mut self.sorted;
+        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        let (mut run, mut block, last) = (Vec::new(), Vec::new(), rows.len() - 1);
+        for (number, (key, value)) in rows.drain(..).enumerate() {
+            put_part(&mut block, &key);
+            // A reader holds one block of each run, so a large value is not in the block of its key.
+            if value.len() >= limits::SPOOL_BLOCK_BYTES {
+                run.push(scratch.put(std::mem::take(&mut block).into()).await?);
+            }
+            put_part(&mut block, &value);
+            if block.len() >= limits::SPOOL_BLOCK_BYTES || number == last {
+                run.push(scratch.put(std::mem::take(&mut block).into()).await?);
+            }
+        }
+        runs.push(run);
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Sorted {
+        self.sorted.rows.sort_by(|a, b| a.0.cmp(&b.0));
+        self.sorted
+    }
+}
+
+impl Sorted {
+    pub fn read(&self) -> Rows<'_> {
+        Rows {
+            scratch: &self.scratch,
+            runs: self.runs.iter().map(|run| (run.iter(), Bytes::new())).collect(),
+            in_memory: self.rows.iter(),
+            next: BTreeSet::new(),
+            behind: (0..=self.runs.len()).collect(),
+        }
+    }
+}
+
+/// Merges the runs.
+pub(super) struct Rows<'a> {
+    scratch: &'a Arc<dyn Blocks>,
+    /// The unread blocks of each run, and the rest of its current one.
+    runs: Vec<(std::slice::Iter<'a, BlockId>, Bytes)>,
+    in_memory: std::slice::Iter<'a, Row>,
+    /// The next key of each run.
+    next: BTreeSet<(Bytes, usize)>,
+    /// The runs whose next key is not read yet.
+    behind: Vec<usize>,
+}
+
+impl Rows<'_> {
+    /// The next key or value of a stored run.
+    async fn part(&mut self, run: usize) -> Result<Option<Bytes>, Refusal> {
+        let (blocks, rest) = &mut self.runs[run];
+        if rest.is_empty()
+            && let Some(block) = blocks.next()
+        {
+            *rest = self.scratch.get(*block).await?;
+        }
+        Ok((!rest.is_empty()).then(|| take_part(rest)))
+    }
+
+    /// The key of the next row.
+    pub async fn peek(&mut self) -> Result<Option<&Bytes>, Refusal> {
+        while let Some(run) = self.behind.pop() {
+            tokio::task::coop::consume_budget().await;
+            let key = match run < self.runs.len() {
+                true => self.part(run).await?,
+                false => self.in_memory.as_slice().first().map(|(key, _)| key.clone()),
+            };
+            self.next.extend(key.map(|key| (key, run)));
+        }
+        Ok(self.next.first().map(|(key, _)| key))
+    }
+
+    /// The next row, if its key has this prefix.
+    pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, Refusal> {
+        let is_wanted = self.peek().await?.is_some_and(|key| key.starts_with(prefix));
+        let Some((key, run)) = is_wanted.then(|| self.next.pop_first()).flatten() else {
+            return Ok(None);
+        };
+        self.behind.push(run);
+        Ok(match run < self.runs.len() {
+            true => self.part(run).await?.map(|value| (key, value)),
+            false => self.in_memory.next().cloned(),
+        })
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Row>, Refusal> {
+        self.next_with(&[]).await
+    }
+}
+
+/// Appends bytes with their length.
+pub(super) fn put_part(out: &mut Vec<u8>, part: &[u8]) {
+    out.put_u32(part.len() as u32);
+    out.extend_from_slice(part);
+}
+
+/// Reads what [`put_part`] wrote. The same request wrote it, and the store verifies its blocks.
+pub(super) fn take_part(bytes: &mut Bytes) -> Bytes {
+    let length = bytes.get_u32() as usize;
+    bytes.split_to(length)
+}

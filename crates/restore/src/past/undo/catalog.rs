@@ -1,0 +1,478 @@
+//! Decides what an undo does to collections and indexes, and where the documents of each collection go. Pure.
+//!
+//! A drop deletes every document. A collection that was created under the name afterwards, by an application or by an
+//! interrupted undo, continues the history of the dropped one. So the merge decides about those documents too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bson::{Bson, Document};
+use headwater_head::Count;
+use headwater_head::live::is_users;
+use headwater_model::{CollectionUuid, Namespace, Ts};
+use headwater_oplog::collection::Canonical;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::Operation;
+
+use super::{Survey, holds_views};
+use crate::definitions;
+use crate::materialize::described;
+use crate::naming::Namespaces;
+use crate::past::dataset::Dataset;
+use crate::past::journal::{Followed, Histories, named};
+use crate::past::replay::{Detail, Event, Redefined};
+use crate::routing::is_copy_of_resharding;
+use crate::source::{PointInTimeCollection, PointInTimeView};
+
+/// A command for the source.
+#[derive(Clone, PartialEq)]
+pub(super) enum Action {
+    Rename(Namespace, Namespace),
+    /// Creates a collection without its indexes.
+    Create(PointInTimeCollection),
+    /// Builds the one index that this definition has.
+    Index(PointInTimeCollection),
+    View(PointInTimeView),
+}
+
+impl Action {
+    pub fn namespace(&self) -> &Namespace {
+        match self {
+            Action::Rename(name, _) => name,
+            Action::Create(collection) | Action::Index(collection) => &collection.namespace,
+            Action::View(view) => &view.namespace,
+        }
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.namespace();
+        match self {
+            Action::Rename(_, to) => write!(f, "rename {name} to {to}"),
+            Action::Create(_) => write!(f, "create collection {name}"),
+            Action::Index(of) => write!(
+                f,
+                "create index {} of {name}",
+                String::from_iter(of.indexes.iter().map(name_of))
+            ),
+            Action::View(_) => write!(f, "create view {name}"),
+        }
+    }
+}
+
+/// What happens to the selected documents of a collection.
+#[derive(Clone)]
+pub(super) struct Fate {
+    /// The name under which they are written.
+    pub name: Namespace,
+    /// The name that this collection has at the end, unless the undo creates it.
+    pub known_as: Option<Namespace>,
+    /// The selected drops.
+    pub drops: Vec<Ts>,
+    /// Why they cannot be written.
+    pub obstacle: Option<String>,
+}
+
+/// The plan for everything but documents and views.
+#[derive(Default)]
+pub struct CatalogPlan {
+    /// The collections that the journal must follow for this plan.
+    pub followed: Followed,
+    /// `None` for a collection whose documents are not examined.
+    pub(super) fates: BTreeMap<CollectionUuid, Option<Fate>>,
+    /// The actions before the documents are written, and those afterwards.
+    pub(super) first: Vec<Action>,
+    pub(super) last: Vec<Action>,
+    pub(super) conflicts: Vec<(Namespace, String)>,
+    pub(super) remarks: Vec<String>,
+}
+
+impl CatalogPlan {
+    /// Plans with the catalogs at the begin of the selection and at the end of the backup.
+    pub fn new(
+        survey: &Survey<'_>,
+        histories: &Histories,
+        start: &Dataset,
+        end: &Dataset,
+    ) -> Result<CatalogPlan, Refusal> {
+        let mut history: Vec<_> = survey.definitions.iter().collect();
+        history.sort_by_key(|(event, _)| event.at);
+        let mut planner = Planner {
+            plan: CatalogPlan {
+                followed: histories.renamed.clone(),
+                ..CatalogPlan::default()
+            },
+            history,
+            sharded: &survey.sharded,
+            start,
+            end,
+            at_end: end.names_by_uuid(),
+            names: end.names_by_uuid(),
+        };
+        planner.renames();
+        planner.drops()?;
+        planner.documents(histories)?;
+        planner.others()?;
+        Ok(planner.plan)
+    }
+
+    /// The existing collections that get documents.
+    pub fn names(&self) -> Result<Namespaces, Refusal> {
+        named(self.fates.values().flatten().flat_map(|fate| &fate.known_as))
+    }
+}
+
+struct Planner<'a> {
+    plan: CatalogPlan,
+    history: Vec<&'a (Event, bool)>,
+    sharded: &'a BTreeSet<CollectionUuid>,
+    start: &'a Dataset,
+    end: &'a Dataset,
+    /// The names at the end, and after the renames of this plan.
+    at_end: BTreeMap<CollectionUuid, &'a Namespace>,
+    names: BTreeMap<CollectionUuid, &'a Namespace>,
+}
+
+impl<'a> Planner<'a> {
+    fn selected(&self, operation: Operation) -> Vec<&'a Event> {
+        let selected = self
+            .history
+            .iter()
+            .filter(|(event, is_selected)| *is_selected && event.operation == operation);
+        selected.map(|(event, _)| event).collect()
+    }
+
+    fn creation(&self, uuid: CollectionUuid) -> Option<&'a (Event, bool)> {
+        self.history
+            .iter()
+            .copied()
+            .find(|(event, _)| (event.collection, event.operation) == (uuid, Operation::Create))
+    }
+
+    fn holder(&self, name: &Namespace) -> Option<CollectionUuid> {
+        self.names
+            .iter()
+            .find_map(|(uuid, held)| (*held == name).then_some(*uuid))
+    }
+
+    /// A collection as it is after the renames of this plan.
+    fn present(&self, uuid: CollectionUuid) -> Result<Option<PointInTimeCollection>, Refusal> {
+        let Some(found) = self.at_end.get(&uuid).and_then(|name| self.end.definition(name)) else {
+            return Ok(None);
+        };
+        let found = described(found, Count::default()).map_err(Refusal::internal)?;
+        Ok(Some(PointInTimeCollection {
+            namespace: self.names[&uuid].clone(),
+            ..found
+        }))
+    }
+
+    fn conflict(&mut self, name: &Namespace, detail: String) {
+        // Every shard logs a change of an index.
+        let conflict = (name.clone(), detail);
+        if !self.plan.conflicts.contains(&conflict) {
+            self.plan.conflicts.push(conflict);
+        }
+    }
+
+    fn restore(&self, name: &Namespace) -> String {
+        let name = Namespace::new(
+            &name.db,
+            name.coll.trim_start_matches(headwater_oplog::collection::BUCKETS),
+        );
+        format!(
+            "`headwater restore --at {} --ns-include {name}` brings it back whole",
+            self.start.at
+        )
+    }
+
+    /// Takes renames back, the last one first.
+    fn renames(&mut self) {
+        let renames = self.selected(Operation::Rename);
+        for event in renames.iter().rev() {
+            let (uuid, old, Some(new)) = (event.collection, &event.namespace, &event.renamed_to) else {
+                continue;
+            };
+            let oldest = renames
+                .iter()
+                .find(|first| first.collection == uuid)
+                .map(|first| &first.namespace);
+            let now = self.names.get(&uuid).copied();
+            if redefined(event)
+                .and_then(|it| it.before.as_ref())
+                .is_some_and(PointInTimeCollection::is_temporary)
+            {
+                self.plan.fates.insert(uuid, None);
+                if now.is_none() {
+                    continue;
+                }
+                self.conflict(
+                    new,
+                    "it is the result of $out or a similar command; drop it by hand, and run the undo again".to_owned(),
+                );
+            } else if now == oldest || now == Some(old) {
+            } else if now != Some(new) {
+                self.conflict(
+                    new,
+                    format!("it was dropped or renamed again after its rename from {old}"),
+                );
+            } else if self.holder(old).is_some() {
+                self.conflict(
+                    new,
+                    format!("its old name {old} is taken; rename that collection, and run the undo again"),
+                );
+            } else {
+                self.plan.first.push(Action::Rename(new.clone(), old.clone()));
+                self.names.insert(uuid, old);
+            }
+        }
+        // A collection that is gone, and whose creation is selected, needs nothing.
+        for event in self.selected(Operation::Create) {
+            if !self.names.contains_key(&event.collection) {
+                self.plan.fates.insert(event.collection, None);
+            }
+        }
+    }
+
+    fn drops(&mut self) -> Result<(), Refusal> {
+        let mut by_name: BTreeMap<&Namespace, Vec<&Event>> = BTreeMap::new();
+        for event in self.selected(Operation::Drop) {
+            if self.plan.fates.insert(event.collection, None).is_none() {
+                by_name.entry(&event.namespace).or_default().push(event);
+            }
+        }
+        by_name
+            .into_iter()
+            .try_for_each(|(name, drops)| self.bring_back(name, &drops))
+    }
+
+    fn bring_back(&mut self, name: &Namespace, drops: &[&'a Event]) -> Result<(), Refusal> {
+        let (uuid, holder) = (drops[0].collection, self.holder(name));
+        let old = before(drops[0])?;
+        let present = holder.map(|uuid| self.present(uuid)).transpose()?.flatten();
+        let successors: Vec<_> = drops[1..].iter().map(|event| event.collection).chain(holder).collect();
+        let is_new = |uuid: &CollectionUuid| {
+            self.creation(*uuid)
+                .is_some_and(|(event, _)| event.namespace == *name && event.at > drops[0].at)
+        };
+        let obstacle = match &present {
+            _ if self.sharded.contains(&uuid)
+                || self
+                    .start
+                    .names_by_uuid()
+                    .get(&uuid)
+                    .is_some_and(|name| self.start.chunks(name).is_some()) =>
+            {
+                Some("it was sharded")
+            }
+            _ if !successors.iter().all(is_new) => Some("another collection was renamed to its name"),
+            Some(present) if differ((&old.options, &[]), (&present.options, &[])) => {
+                Some("it was created again with other options")
+            }
+            _ => None,
+        };
+        if let Some(obstacle) = unwritable(old).or(obstacle) {
+            self.conflict(name, format!("{obstacle}; {}", self.restore(name)));
+            return Ok(());
+        }
+        for successor in successors {
+            self.plan.followed.insert(successor, uuid);
+            self.plan.fates.insert(successor, None);
+        }
+        if !holds_views(name) {
+            self.plan
+                .first
+                .extend(present.is_none().then(|| Action::Create(old.clone())));
+            let present = present.unwrap_or_else(|| PointInTimeCollection {
+                indexes: Vec::new(),
+                ..old.clone()
+            });
+            old.indexes.iter().for_each(|index| self.index(&present, index));
+        }
+        self.warn_of_expiry(old);
+        let fate = Fate {
+            name: name.clone(),
+            known_as: holder.map(|holder| self.at_end[&holder].clone()),
+            drops: drops.iter().map(|event| event.at).collect(),
+            obstacle: None,
+        };
+        self.plan.fates.insert(uuid, Some(fate));
+        Ok(())
+    }
+
+    /// Builds an index unless the collection has it.
+    fn index(&mut self, of: &PointInTimeCollection, index: &Document) {
+        let (name, indexes) = (name_of(index), vec![index.clone()]);
+        match of.indexes.iter().find(|other| name_of(other) == name) {
+            _ if name == "_id_" || index.contains_key("clustered") => {}
+            Some(other) if differ((&of.options, std::slice::from_ref(other)), (&of.options, &indexes)) => {
+                self.conflict(
+                    &of.namespace,
+                    format!("another index has the name {name}; drop it, and run the undo again"),
+                );
+            }
+            Some(_) => {}
+            None => {
+                let action = Action::Index(PointInTimeCollection { indexes, ..of.clone() });
+                if !self.plan.last.contains(&action) {
+                    self.plan.last.push(action);
+                }
+            }
+        }
+    }
+
+    fn warn_of_expiry(&mut self, of: &PointInTimeCollection) {
+        if of
+            .indexes
+            .iter()
+            .chain([&of.options])
+            .any(|spec| spec.contains_key("expireAfterSeconds"))
+        {
+            let name = &of.namespace;
+            self.plan.remarks.push(format!(
+                "{name} has a TTL index: the server deletes expired documents again"
+            ));
+        }
+    }
+
+    /// Decides about the collections that have no fate yet.
+    fn documents(&mut self, histories: &Histories) -> Result<(), Refusal> {
+        let at_start = self.start.names_by_uuid();
+        for (uuid, trail) in &histories.trails {
+            let first = &trail.names[0];
+            if is_copy_of_resharding(first) || !at_start.contains_key(uuid) && self.creation(*uuid).is_none() {
+                let message = format!(
+                    "{first} was resharded or moved after --since, so its changes cannot be followed; choose a later --since"
+                );
+                return Err(Refusal::new(RefusalKind::NotRestorable, message));
+            }
+            if self.plan.fates.contains_key(uuid) {
+                continue;
+            }
+            let present = self.present(*uuid)?;
+            present.iter().for_each(|present| self.warn_of_expiry(present));
+            let obstacle = present
+                .as_ref()
+                .map_or(Some("it was dropped, replaced or resharded later"), unwritable);
+            let fate = Fate {
+                name: present.map_or_else(|| first.clone(), |present| present.namespace),
+                known_as: self.at_end.get(uuid).map(|name| (*name).clone()),
+                drops: Vec::new(),
+                obstacle: obstacle.map(|obstacle| format!("{obstacle}; {}", self.restore(first))),
+            };
+            self.plan.fates.insert(*uuid, Some(fate));
+        }
+        Ok(())
+    }
+
+    /// Builds dropped indexes again. Whatever would remove or change something is left to a person.
+    fn others(&mut self) -> Result<(), Refusal> {
+        use Operation::{Create, CreateIndex, DropIndex, Modify};
+        let mut dropped = Vec::new();
+        for event in [DropIndex, CreateIndex, Modify, Create]
+            .map(|operation| self.selected(operation))
+            .concat()
+        {
+            let Some(Some(fate)) = self.plan.fates.get(&event.collection).cloned() else {
+                continue;
+            };
+            let (name, indexes) = (&fate.name, redefined(event).map_or(&[][..], |it| &it.indexes));
+            let Some(present) = self.present(event.collection)? else {
+                self.conflict(
+                    name,
+                    format!("its definition was changed before its drop; {}", self.restore(name)),
+                );
+                continue;
+            };
+            let text = |text: &str| serde_json::Value::from(text);
+            let handle = format!(
+                "db.getSiblingDB({}).getCollection({})",
+                text(&name.db),
+                text(&name.coll)
+            );
+            let named = |index: &&Document| indexes.contains(&name_of(index));
+            match (event.operation, fate.obstacle) {
+                (Create, _) if holds_views(name) => {}
+                (Create, _) => self.conflict(name, format!("an undo drops no collection; run {handle}.drop()")),
+                (DropIndex, Some(obstacle)) if !present.is_capped() => self.conflict(name, obstacle),
+                (DropIndex, _) => {
+                    for index in before(event)?.indexes.iter().filter(named) {
+                        self.index(&present, index);
+                        dropped.push((event.collection, name_of(index)));
+                    }
+                }
+                (CreateIndex, _) => {
+                    let created = present.indexes.iter().filter(named).map(name_of);
+                    for index in created.filter(|index| !dropped.contains(&(event.collection, index.clone()))) {
+                        self.conflict(
+                            name,
+                            format!("an undo drops no index; run {handle}.dropIndex({})", text(&index)),
+                        );
+                    }
+                }
+                _ => {
+                    let old = before(event)?;
+                    if differ((&old.options, &old.indexes), (&present.options, &present.indexes)) {
+                        let changed: Vec<_> = old
+                            .indexes
+                            .iter()
+                            .filter(|index| !present.indexes.contains(index))
+                            .collect();
+                        let (options, changed) = (&old.options, Bson::from(changed));
+                        self.conflict(
+                            name,
+                            format!(
+                                "run collMod by hand; the options were {options}, and the changed indexes {changed}"
+                            ),
+                        );
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn redefined(event: &Event) -> Option<&Redefined> {
+    match &event.detail {
+        Detail::Definition(redefined) => Some(redefined),
+        Detail::Document(..) => None,
+    }
+}
+
+fn before(event: &Event) -> Result<&PointInTimeCollection, Refusal> {
+    let before = redefined(event).and_then(|it| it.before.as_ref());
+    before.ok_or_else(|| Refusal::internal(format!("the definition of {} cannot be read", event.namespace)))
+}
+
+fn name_of(index: &Document) -> String {
+    index.get("name").map(definitions::shown).unwrap_or_default()
+}
+
+/// Whether two pairs of options and indexes differ in more than their form.
+fn differ(one: (&Document, &[Document]), other: (&Document, &[Document])) -> bool {
+    let encoded = |document| definitions::encode(document).unwrap_or_default().into_bytes();
+    let [one, other] = [one, other].map(|(options, indexes)| {
+        let indexes: Vec<_> = indexes.iter().map(encoded).collect();
+        Canonical::of(&encoded(options), indexes.iter().map(Vec::as_slice))
+    });
+    !one.differing_parts(&other).is_empty()
+}
+
+/// Why single documents of a collection cannot be put back.
+fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
+    let (name, has) = (&collection.namespace, |option| collection.options.contains_key(option));
+    let reasons = [
+        (collection.is_capped(), "it is capped"),
+        (has("timeseries"), "it is a time series"),
+        (
+            has("encryptedFields") || name.coll.starts_with("enxcol_."),
+            "it uses Queryable Encryption",
+        ),
+        (!is_users(name) && !holds_views(name), "it is the server's own"),
+    ];
+    reasons
+        .into_iter()
+        .find_map(|(applies, reason)| applies.then_some(reason))
+}

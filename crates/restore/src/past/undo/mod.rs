@@ -1,0 +1,90 @@
+//! Takes back a set of changes at the source, and keeps all others. It never guesses, and never drops a collection.
+//!
+//! 1. `survey` takes every change from the begin of the selection to the present.
+//! 2. `catalog` decides what happens to collections and indexes.
+//! 3. `plan` follows each selected `document` through its changes; `merge` keeps the later ones.
+//! 4. `apply` changes the source. It merges what applications have written since the plan in the same way.
+//!
+//! An undo keeps no progress: its own writes reach the backup, and the next run finds those documents right.
+
+mod apply;
+mod catalog;
+mod document;
+mod merge;
+mod plan;
+mod survey;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_model::Namespace;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::undo::{Preference, UndoRequest};
+
+use super::replay::Origin;
+use super::runs::{Run, RunId};
+use super::selector::Selector;
+use super::versions;
+pub use catalog::CatalogPlan;
+use merge::Rules;
+pub use plan::UndoPlan;
+pub use survey::{NEARBY_SECONDS, Survey};
+
+/// A valid request.
+pub struct Intent {
+    /// The changes to take back.
+    pub selector: Selector,
+    /// The earlier runs of the deployment.
+    pub runs: BTreeMap<RunId, Run>,
+    counters: Vec<String>,
+    keep_fields: Vec<String>,
+    prefer: Option<Preference>,
+    /// The documents to which the preference applies; empty for all.
+    preferred: BTreeSet<DocumentKey>,
+}
+
+impl Intent {
+    /// Checks a request before anything is read.
+    pub fn new(request: &UndoRequest) -> Result<Intent, Refusal> {
+        let is_invalid = |path: &&String| path.split('.').any(str::is_empty) || path.split('.').next() == Some("_id");
+        if let Some(path) = request.counters.iter().chain(&request.keep_fields).find(is_invalid) {
+            return Err(Refusal::invalid(format!(
+                "{path:?} is no path of a field that can change; write it as in stats.logins"
+            )));
+        }
+        if request.prefer.is_none() && !request.ids.is_empty() {
+            return Err(Refusal::invalid("--id needs --prefer; --filter selects documents"));
+        }
+        Ok(Intent {
+            selector: Selector::new(&request.selection)?,
+            runs: BTreeMap::new(),
+            counters: request.counters.clone(),
+            keep_fields: request.keep_fields.clone(),
+            prefer: request.prefer,
+            preferred: request
+                .ids
+                .iter()
+                .map(|id| versions::key(id))
+                .collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn rules(&self, key: &DocumentKey) -> Rules<'_> {
+        Rules {
+            counters: &self.counters,
+            prefer: self
+                .prefer
+                .filter(|_| self.preferred.is_empty() || self.preferred.contains(key)),
+            is_repair: false,
+        }
+    }
+
+    fn run_of(&self, origin: Option<Origin>) -> Option<&Run> {
+        self.runs.get(&RunId::of(origin?.session))
+    }
+}
+
+/// Whether the documents of a collection are the definitions of views.
+fn holds_views(name: &Namespace) -> bool {
+    name.coll == "system.views"
+}

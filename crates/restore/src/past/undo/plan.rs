@@ -1,0 +1,360 @@
+//! Works out the writes and the conflicts of an undo, from the backup alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_oplog::collection::BUCKETS;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
+use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
+use headwater_query::KeyRange;
+use headwater_store::blocks::Blocks;
+
+use super::catalog::{Action, CatalogPlan, Fate};
+use super::document::Course;
+use super::merge::Conflict;
+use super::{Survey, holds_views};
+use crate::definitions;
+use crate::past::dataset::Dataset;
+use crate::past::journal::{Histories, Reader};
+use crate::past::spool::{Sorted, Spool};
+use crate::past::writer::Writes;
+use crate::past::writer::graph::Graph;
+use crate::past::writer::plan::{Destination, Planner, Write};
+use crate::past::{Lines, json};
+use crate::source::PointInTimeView;
+
+/// What an undo will do.
+pub struct UndoPlan {
+    /// The selection begins after this position…
+    pub since: Ts,
+    /// …and ends with this one.
+    pub until: Ts,
+    /// The newest state that the plan knows.
+    pub end: Ts,
+    /// The counts.
+    pub view: UndoView,
+    pub(super) catalog: CatalogPlan,
+    pub(super) writes: Writes,
+    /// The UUIDs of all collections at the end, by which the source is recognised.
+    pub(super) uuids: BTreeMap<Namespace, CollectionUuid>,
+    conflicts: Sorted,
+}
+
+impl UndoPlan {
+    /// `start` must have the documents of [`Histories::names`], and in a cluster `end` those of [`CatalogPlan::names`].
+    pub async fn new(
+        survey: &Survey<'_>,
+        histories: &Histories,
+        catalog: CatalogPlan,
+        [start, end]: [&Dataset; 2],
+        scratch: &Arc<dyn Blocks>,
+    ) -> Result<UndoPlan, Refusal> {
+        let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
+        let mut draft = Draft {
+            survey,
+            view: UndoView {
+                changes: selected.clone().count() as u64,
+                ..UndoView::default()
+            },
+            names: selected.map(|(event, _)| event.namespace.clone()).collect(),
+            catalog,
+            planner: Planner::new(scratch),
+            conflicts: Spool::new(scratch),
+            replaced: 0,
+            tied: Spool::new(scratch),
+            ties: Graph::default(),
+            transactions: BTreeMap::new(),
+            tied_conflicts: Vec::new(),
+        };
+        let (mut reader, at_start) = (histories.read(), start.names_by_uuid());
+        for (uuid, fate) in draft.catalog.fates.clone() {
+            if let Some(fate) = fate {
+                draft
+                    .collection(uuid, &fate, (start, at_start.get(&uuid).copied()), end, &mut reader)
+                    .await?;
+            }
+        }
+        if draft.view.changes == 0 {
+            let message =
+                "no change is selected; `headwater changes` takes the same options, and shows what they select";
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        draft.finish(end, scratch).await
+    }
+
+    /// Whether carrying it out would change the source.
+    pub fn has_work(&self) -> bool {
+        self.view.write > 0 || !self.view.definitions.is_empty()
+    }
+
+    /// Sends the times, the warnings, the conflicts and the counts.
+    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+        out.send(PastLine::From(self.since.into())).await?;
+        out.send(PastLine::To(self.until.into())).await?;
+        for remark in self.catalog.remarks.iter().chain(&self.writes.remarks) {
+            out.remark(remark.clone()).await?;
+        }
+        let mut conflicts = self.conflicts.read();
+        while let Some((_, row)) = conflicts.next().await? {
+            out.send(PastLine::Conflict(
+                serde_json::from_slice(&row).map_err(Refusal::internal)?,
+            ))
+            .await?;
+        }
+        out.send(PastLine::Undo(self.view.clone())).await
+    }
+}
+
+struct Draft<'a> {
+    survey: &'a Survey<'a>,
+    catalog: CatalogPlan,
+    view: UndoView,
+    names: BTreeSet<Namespace>,
+    planner: Planner,
+    conflicts: Spool,
+    /// Documents that an application replaced while they were damaged.
+    replaced: u64,
+    /// The writes for selected transactions, by whether they keep later changes. They wait until all conflicts are known.
+    tied: Spool,
+    /// Ties the documents of each selected transaction.
+    ties: Graph,
+    /// For each selected transaction its last document, and the number of its selected changes.
+    transactions: BTreeMap<(u128, i64), (u64, u64)>,
+    tied_conflicts: Vec<u64>,
+}
+
+impl Draft<'_> {
+    /// Follows the documents that have candidates, and after a drop all others too.
+    async fn collection(
+        &mut self,
+        uuid: CollectionUuid,
+        fate: &Fate,
+        (start, name): (&Dataset, Option<&Namespace>),
+        end: &Dataset,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), Refusal> {
+        let destination = self
+            .planner
+            .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
+        let (is_dropped, mut at_start) = (!fate.drops.is_empty(), start.by_key_of(name)?);
+        // Only the chunks show which shard's changes count, so the result is compared with what a router sees at the end.
+        let sharded = fate.known_as.as_ref().filter(|name| end.chunks(name).is_some());
+        let mut at_end = end.by_key_of(sharded)?;
+        let mut all = name
+            .filter(|_| is_dropped)
+            .map(|name| start.in_order(name, KeyRange::ALL, None))
+            .transpose()?;
+        let (mut stored, mut changed) = (None::<(DocumentKey, Bytes)>, reader.next_document(uuid).await?);
+        loop {
+            if let (None, Some(all)) = (&stored, &mut all) {
+                stored = all.next().await?.map(|((key, _), document)| (key, document));
+            }
+            let Some(key) = stored.iter().map(|(key, _)| key).chain(&changed).min().cloned() else {
+                return Ok(());
+            };
+            let has_changes = changed.as_ref() == Some(&key);
+            if is_dropped || reader.may_be_selected().await? {
+                let found = match is_dropped {
+                    true => Vec::from_iter(stored.take_if(|(next, _)| *next == key).map(|(_, document)| document)),
+                    false => at_start.get(&key).await?,
+                };
+                let mut course = Course::new(self.survey.intent, &key, &found);
+                follow(&mut course, has_changes.then_some(&mut *reader), &fate.drops).await?;
+                if course.selected_at.is_some() {
+                    self.view.changes += course.changes;
+                    course.is_ambiguous |= sharded.is_some() && at_end.get(&key).await? != course.present.as_slice();
+                    self.document(course, fate, destination).await?;
+                }
+            }
+            if has_changes {
+                changed = reader.next_document(uuid).await?;
+            }
+        }
+    }
+
+    async fn document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), Refusal> {
+        if !self.names.contains(&fate.name) {
+            self.names.insert(fate.name.clone());
+        }
+        if holds_views(&fate.name) && fate.obstacle.is_none() {
+            self.view_definition(&course);
+            return Ok(());
+        }
+        self.view.documents += 1;
+        let number = self.view.documents;
+        for (id, changes) in &course.transactions {
+            let (last, selected) = self.transactions.entry(*id).or_insert((number, 0));
+            self.ties.tie(std::mem::replace(last, number), number);
+            *selected += changes;
+        }
+        if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
+            let most = limits::WRITE_DEPENDENCIES_MAX;
+            return Err(Refusal::invalid(format!(
+                "the selected transactions changed more than {most} documents; undo shorter times, the latest first"
+            )));
+        }
+        let is_tied = !course.transactions.is_empty();
+        let obstacle = fate
+            .obstacle
+            .as_ref()
+            .map(|obstacle| Conflict::new(ConflictKind::Definition, obstacle));
+        if let Some(conflict) = obstacle.or_else(|| course.conflict()) {
+            self.tied_conflicts.extend(is_tied.then_some(number));
+            self.view.conflicts += 1;
+            return self.list(conflict.about(&fate.name, course.sample.as_deref())).await;
+        }
+        if course.present == course.wanted {
+            self.view.already_right += 1;
+            return Ok(());
+        }
+        self.replaced += u64::from(course.is_replaced);
+        let write = Write {
+            number,
+            destination,
+            present: course.present,
+            wanted: course.wanted,
+        };
+        match is_tied {
+            true => self.tied.push(vec![course.is_merged.into()], write.encode()).await,
+            false => self.write(&write, course.is_merged).await,
+        }
+    }
+
+    async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), Refusal> {
+        self.view.write += 1;
+        self.view.merged += u64::from(is_merged);
+        if self.view.example.is_none() {
+            self.view.example = Some(json::example(self.planner.name(write), [&write.present, &write.wanted]));
+        }
+        self.planner.add(write).await
+    }
+
+    async fn list(&mut self, conflict: UndoConflict) -> Result<(), Refusal> {
+        self.conflicts
+            .push(Vec::new(), serde_json::to_vec(&conflict).map_err(Refusal::internal)?)
+            .await
+    }
+
+    fn view_definition(&mut self, course: &Course<'_>) {
+        let [present, wanted] = [&course.present, &course.wanted].map(|state| {
+            let view = PointInTimeView::read(&definitions::decode(state.as_ref()?).ok()?)?;
+            // The buckets of a time series are reported in its place.
+            (!view.view_on.starts_with(BUCKETS)).then_some(view)
+        });
+        match (present, wanted) {
+            (None, Some(view)) => self.catalog.last.push(Action::View(view)),
+            (Some(view), wanted) if wanted.as_ref() != Some(&view) => {
+                let detail = "an undo changes no view that exists; drop it, and run the undo again";
+                self.catalog.conflicts.push((view.namespace, detail.to_owned()));
+            }
+            _ => {}
+        }
+    }
+
+    async fn finish(mut self, end: &Dataset, scratch: &Arc<dyn Blocks>) -> Result<UndoPlan, Refusal> {
+        let mut held_back = BTreeSet::new();
+        self.ties.reach(self.tied_conflicts.iter().copied(), &mut held_back);
+        let tied = std::mem::replace(&mut self.tied, Spool::new(scratch)).finish();
+        let mut rows = tied.read();
+        while let Some((is_merged, row)) = rows.next().await? {
+            let write = Write::decode(row);
+            if held_back.contains(&write.number) {
+                self.view.conflicts += 1;
+                let conflict = Conflict::new(ConflictKind::SameTransaction, "");
+                self.list(conflict.about(self.planner.name(&write), Some(write.document())))
+                    .await?;
+            } else {
+                self.write(&write, is_merged[..] == [1]).await?;
+            }
+        }
+        for (name, detail) in std::mem::take(&mut self.catalog.conflicts) {
+            self.view.definition_conflicts += 1;
+            self.list(Conflict::new(ConflictKind::Definition, detail).about(&name, None))
+                .await?;
+        }
+        self.warn();
+        Ok(UndoPlan {
+            since: self.survey.since,
+            until: self.survey.until,
+            end: end.at,
+            view: UndoView {
+                namespaces: self.names.iter().map(Namespace::to_string).collect(),
+                definitions: self
+                    .catalog
+                    .first
+                    .iter()
+                    .chain(&self.catalog.last)
+                    .map(Action::to_string)
+                    .collect(),
+                ..self.view
+            },
+            catalog: self.catalog,
+            writes: self.planner.finish(self.ties).await?,
+            uuids: end
+                .names_by_uuid()
+                .into_iter()
+                .map(|(uuid, name)| (name.clone(), uuid))
+                .collect(),
+            conflicts: self.conflicts.finish(),
+        })
+    }
+
+    fn warn(&mut self) {
+        let all = |id| self.survey.transactions.get(id).copied().unwrap_or_default();
+        let left: u64 = self
+            .transactions
+            .iter()
+            .map(|(id, (_, selected))| all(id).saturating_sub(*selected))
+            .sum();
+        for (count, what) in [
+            (
+                left,
+                "changes that share a transaction with selected ones are not selected",
+            ),
+            (
+                self.replaced,
+                "documents that were replaced later, with the damaged values still in them, are corrected too",
+            ),
+        ] {
+            self.catalog
+                .remarks
+                .extend((count > 0).then(|| format!("{what}: {count}")));
+        }
+        self.catalog.remarks.extend(self.survey.warnings());
+    }
+}
+
+/// Takes a document through its changes, and through the drops between them.
+async fn follow(course: &mut Course<'_>, mut reader: Option<&mut Reader<'_>>, drops: &[Ts]) -> Result<(), Refusal> {
+    let mut drops = drops.iter().peekable();
+    while let Some(reader) = &mut reader {
+        let steps = reader.next_commit().await?;
+        let Some(first) = steps.first() else { break };
+        while let Some(at) = drops.next_if(|at| **at < first.at) {
+            course.drop_at(*at);
+        }
+        course.commit(steps)?;
+    }
+    drops.for_each(|at| course.drop_at(*at));
+    Ok(())
+}
+
+impl Conflict {
+    /// The conflict as users see it.
+    pub(super) fn about(self, name: &Namespace, document: Option<&[u8]>) -> UndoConflict {
+        UndoConflict {
+            namespace: name.to_string(),
+            id: document
+                .and_then(|document| raw::id_of(document).ok())
+                .map(json::of_value),
+            kind: self.kind,
+            path: self.path,
+            detail: self.detail,
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Writes documents to a live database, byte for byte, for undo and rewind.
+//!
+//! A batch is one transaction that reads its documents and then writes them. That is the compare-and-set: an application's
+//! write in between aborts the transaction, and a later one waits for it. A condition in the query could not do this, since it
+//! takes `1.0` for `1`. A batch that fails is halved until the unit that causes it is known.
+
+pub(super) mod graph;
+pub(super) mod plan;
+mod session;
+mod unique;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_model::{Namespace, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::Refusal;
+
+use super::spool::{Sorted, Spool};
+pub use plan::Writes;
+use plan::{Unit, Write, sequence};
+pub use session::Session;
+use session::{Found, Setback};
+
+/// The pause after a failed attempt is this, times the attempts so far: half a second in all, longer than most transactions.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// What became of a write.
+pub(super) enum Outcome<C> {
+    Written,
+    AlreadyRight,
+    /// The document has changed since the plan, and stays as it is.
+    Changed(C),
+    /// That happened to another document of its unit.
+    HeldBack,
+    /// Applications wrote to its unit during every attempt.
+    Busy,
+    /// The server rejected its unit, for this reason.
+    Rejected(String),
+}
+
+/// What undo and rewind do differently.
+pub(super) trait Purpose: Send + Sync {
+    /// Why a document that has changed stays as it is.
+    type Conflict: Send;
+
+    /// Whether a document with the same `_id` and another shard key is the same document.
+    const FOLLOWS_MOVES: bool;
+
+    /// The state to write, now that the document is `live` and no longer as the plan saw it.
+    fn reconcile(&self, write: &Write, live: Option<&Bytes>) -> Result<Option<Bytes>, Self::Conflict>;
+
+    /// Takes the outcome of a write, once for each.
+    fn record(
+        &mut self,
+        name: &Namespace,
+        write: &Write,
+        outcome: Outcome<Self::Conflict>,
+    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// Reports the progress after a batch.
+    fn report(&mut self) -> impl Future<Output = Result<(), Refusal>> + Send;
+}
+
+impl Writes {
+    /// Carries out the writes. Those that the server rejects are tried again while others succeed, since the plan does not
+    /// know every value that a unique index takes for equal.
+    pub(super) async fn carry_out(&self, session: &mut Session<'_>, purpose: &mut impl Purpose) -> Result<(), Refusal> {
+        let (mut rejected, mut is_last) = (None, false);
+        loop {
+            let mut round = Round {
+                writes: self,
+                rejected: (!is_last).then(|| Spool::new(&self.scratch)),
+                has_written: false,
+            };
+            round
+                .run(rejected.as_ref().unwrap_or(&self.units), session, purpose)
+                .await?;
+            let Some(again) = round.rejected else { return Ok(()) };
+            (rejected, is_last) = (Some(again.finish()), !round.has_written);
+        }
+    }
+}
+
+/// One pass over the units that are left.
+struct Round<'a> {
+    writes: &'a Writes,
+    /// The units for the next round; `None` in the last one.
+    rejected: Option<Spool>,
+    has_written: bool,
+}
+
+impl Round<'_> {
+    async fn run(
+        &mut self,
+        units: &Sorted,
+        session: &mut Session<'_>,
+        purpose: &mut impl Purpose,
+    ) -> Result<(), Refusal> {
+        let (mut rows, mut waiting) = (units.read(), VecDeque::new());
+        let (mut most, mut contended, mut failed) = (limits::WRITE_BATCH_DOCUMENTS, 0, 0);
+        loop {
+            let (mut batch, mut count, mut bytes) = (Vec::<Unit>::new(), 0, 0);
+            while count < most && bytes < limits::WRITE_BATCH_BYTES {
+                if waiting.is_empty() {
+                    waiting.extend(Unit::read(&mut rows).await?);
+                }
+                let shard = |unit: &Unit| unit.writes.first()?.shard(&self.writes.destinations);
+                let Some(unit) = waiting.pop_front() else { break };
+                if batch.first().is_some_and(|first| shard(first) != shard(&unit)) {
+                    waiting.push_front(unit);
+                    break;
+                }
+                count += unit.writes.len();
+                bytes += unit.writes.iter().map(Write::bytes).sum::<usize>();
+                batch.push(unit);
+            }
+            if batch.is_empty() {
+                return Ok(());
+            }
+            let attempt = self.transact(&batch, session, purpose).await;
+            if attempt.is_err() {
+                session.abort().await;
+            }
+            most = if attempt.is_ok() { most * 2 } else { count / 2 }.clamp(1, limits::WRITE_BATCH_DOCUMENTS);
+            if let Err(Setback::Rejected(_, Some(number))) = &attempt {
+                let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
+                waiting = others.chain(waiting).collect();
+            }
+            contended += u32::from(batch.len() == 1 && matches!(attempt, Err(Setback::Contended)));
+            failed += u32::from(matches!(attempt, Err(Setback::Transient(_))));
+            let outcomes = match (attempt, &batch[..]) {
+                (Ok(outcomes), _) => outcomes,
+                (Err(Setback::Fatal(refusal)), _) => return Err(refusal),
+                (Err(Setback::Transient(refusal)), _) if failed == limits::WRITE_ATTEMPTS => return Err(refusal),
+                (Err(Setback::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
+                    (0..count).map(|_| Outcome::Busy).collect()
+                }
+                (Err(Setback::Rejected(reason, _)), [unit]) => self.reject(unit, &reason).await?,
+                (Err(_), _) => {
+                    waiting = batch.into_iter().chain(waiting).collect();
+                    tokio::time::sleep(PAUSE * (contended + failed)).await;
+                    continue;
+                }
+            };
+            (contended, failed) = (0, 0);
+            for (write, outcome) in writes_of(&batch).into_iter().zip(outcomes) {
+                self.has_written |= matches!(outcome, Outcome::Written);
+                purpose
+                    .record(&self.writes.destinations[write.destination].name, write, outcome)
+                    .await?;
+            }
+            purpose.report().await?;
+        }
+    }
+
+    /// The outcomes of a rejected unit: none yet, if another round follows.
+    async fn reject<C>(&mut self, unit: &Unit, reason: &str) -> Result<Vec<Outcome<C>>, Refusal> {
+        let Some(again) = &mut self.rejected else {
+            return Ok(unit
+                .writes
+                .iter()
+                .map(|_| Outcome::Rejected(reason.to_owned()))
+                .collect());
+        };
+        for write in &unit.writes {
+            again.push(unit.key.to_vec(), write.encode()).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    async fn transact<P: Purpose>(
+        &self,
+        batch: &[Unit],
+        session: &mut Session<'_>,
+        purpose: &P,
+    ) -> Result<Vec<Outcome<P::Conflict>>, Setback> {
+        let destinations = &self.writes.destinations;
+        session.begin().await?;
+        let found = session.read(&writes_of(batch), destinations).await?;
+        let (mut outcomes, mut writes) = (Vec::new(), Vec::new());
+        for unit in batch {
+            let decided: Vec<_> = unit
+                .writes
+                .iter()
+                .map(|write| self.decide(write, &found, purpose))
+                .collect();
+            let is_whole = decided.iter().all(Result::is_ok);
+            outcomes.extend(decided.into_iter().map(|decided| match decided {
+                Err(conflict) => Outcome::Changed(conflict),
+                Ok(write) if write.present == write.wanted => Outcome::AlreadyRight,
+                Ok(_) if !is_whole => Outcome::HeldBack,
+                Ok(write) => {
+                    writes.push(write);
+                    Outcome::Written
+                }
+            }));
+        }
+        session.write(&sequence(writes, destinations), destinations).await?;
+        session.commit().await?;
+        Ok(outcomes)
+    }
+
+    /// A write as it applies to the live document.
+    fn decide<P: Purpose>(&self, write: &Write, found: &Found, purpose: &P) -> Result<Write, P::Conflict> {
+        let to = &self.writes.destinations[write.destination];
+        let key = DocumentKey::of_document(write.document()).ok();
+        let found = key
+            .and_then(|key| found.get(&(write.destination, key)))
+            .map_or(&[][..], Vec::as_slice);
+        let live = found
+            .iter()
+            .find(|live| to.shard_key(live) == to.shard_key(write.document()));
+        let live = live.or(found.first().filter(|_| P::FOLLOWS_MOVES));
+        let wanted = match live == write.present.as_ref() {
+            true => write.wanted.clone(),
+            false => purpose.reconcile(write, live)?,
+        };
+        Ok(Write {
+            present: live.cloned(),
+            wanted,
+            ..*write
+        })
+    }
+}
+
+fn writes_of(batch: &[Unit]) -> Vec<&Write> {
+    batch.iter().flat_map(|unit| &unit.writes).collect()
+}

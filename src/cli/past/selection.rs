@@ -1,0 +1,120 @@
+//! The options by which `changes` and `undo` select changes.
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use headwater_client::client::Client;
+use headwater_client::failure::Outcome;
+use headwater_model::Ts;
+use headwater_protocol::admin::At;
+use headwater_protocol::past::Operation;
+use headwater_protocol::undo::Selection;
+
+use super::changes::operation_name;
+use super::{quoted, resolved};
+use crate::cli::complete;
+use crate::cli::deployment_name::Named;
+use crate::cli::restore::instant;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Selecting {
+    /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
+    #[arg(long, value_name = "PATTERN")]
+    ns: Vec<String>,
+    /// Only these operations
+    #[arg(long, value_name = "OP[,OP]", value_delimiter = ',', value_parser = operations())]
+    op: Vec<Operation>,
+    /// Only changes after this point in time
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    since: Option<At>,
+    /// Only changes up to this point in time [default: latest]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    until: Option<At>,
+    /// Only changes of documents that match this filter before or afterwards
+    #[arg(long, value_name = "DOCUMENT")]
+    filter: Option<String>,
+    /// Only changes of documents that match this filter before the change
+    #[arg(long, value_name = "DOCUMENT")]
+    filter_before: Option<String>,
+    /// Only changes of documents that match this filter afterwards
+    #[arg(long, value_name = "DOCUMENT")]
+    filter_after: Option<String>,
+    /// Only updates of exactly these paths, or * for whole documents; may be given several times
+    #[arg(long, value_name = "PATH[,PATH]")]
+    fields: Vec<String>,
+    /// Only changes with this session: none (as for updateMany and deleteMany), any, or its UUID
+    #[arg(long, value_name = "SESSION")]
+    session: Option<String>,
+    /// Only the changes of this transaction: the UUID of its session, and its number
+    #[arg(long, value_name = "ID:N")]
+    transaction: Option<String>,
+    /// Only the writes of these runs of undo or rewind
+    #[arg(long, value_name = "ID[,ID]", value_delimiter = ',')]
+    written_by: Vec<String>,
+}
+
+fn operations() -> impl TypedValueParser<Value = Operation> {
+    let names = [
+        "insert",
+        "update",
+        "delete",
+        "create",
+        "drop",
+        "rename",
+        "create_index",
+        "drop_index",
+        "modify",
+    ];
+    PossibleValuesParser::new(names).try_map(|name| serde_json::from_value::<Operation>(name.into()))
+}
+
+impl Selecting {
+    pub async fn resolved(self, client: &Client, source: &Named) -> Outcome<Selection> {
+        Ok(Selection {
+            namespaces: self.ns,
+            operations: self.op,
+            since: resolved(client, source, self.since).await?,
+            until: resolved(client, source, self.until).await?,
+            fields: self.fields,
+            session: self.session,
+            transaction: self.transaction,
+            filter: self.filter,
+            filter_before: self.filter_before,
+            filter_after: self.filter_after,
+            written_by: self.written_by,
+        })
+    }
+}
+
+/// A selection whose times are positions, as options for a shell.
+pub(super) fn options(selection: &Selection) -> String {
+    let position = |at: &Option<At>| match at {
+        Some(At::Position(position)) => Some(Ts::from(*position).to_string()),
+        _ => None,
+    };
+    let operations: Vec<String> = selection.operations.iter().copied().map(operation_name).collect();
+    let (since, until) = (position(&selection.since), position(&selection.until));
+    let flags: [(&str, &[String]); 11] = [
+        ("ns", &selection.namespaces),
+        ("op", &operations),
+        ("fields", &selection.fields),
+        ("session", selection.session.as_slice()),
+        ("transaction", selection.transaction.as_slice()),
+        ("written-by", &selection.written_by),
+        ("filter", selection.filter.as_slice()),
+        ("filter-before", selection.filter_before.as_slice()),
+        ("filter-after", selection.filter_after.as_slice()),
+        ("since", since.as_slice()),
+        ("until", until.as_slice()),
+    ];
+    let options = flags.iter().flat_map(|(flag, values)| {
+        values.iter().map(move |value| {
+            let between = if value.is_empty() || value.starts_with('-') {
+                '='
+            } else {
+                ' '
+            };
+            format!("--{flag}{between}{}", quoted(value))
+        })
+    });
+    Vec::from_iter(options).join(" ")
+}

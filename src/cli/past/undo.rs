@@ -1,0 +1,277 @@
+//! `headwater undo`: takes back selected changes at the source, and keeps all others.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_model::{DeploymentName, Ts};
+use headwater_protocol::admin::At;
+use headwater_protocol::past::PastLine;
+use headwater_protocol::redact;
+use headwater_protocol::undo::{ConflictKind, Preference, UndoConflict, UndoRequest, UndoView};
+use indicatif::ProgressBar;
+use serde::Serialize;
+use serde_json::json;
+
+use super::answer::{Answer, Facts};
+use super::selection::Selecting;
+use super::writing::{Writing, undo_command};
+use super::{Limits, printable};
+use crate::cli::complete;
+use crate::cli::deployment_name::Named;
+use crate::output::{Format, counted, pairs};
+use crate::{confirm, signals};
+
+/// The conflicts that are printed of each kind and path, and the paths that are told apart: about a screen.
+const SHOWN: usize = 10;
+
+/// Take back selected changes at the source, and keep all others.
+///
+/// `headwater changes` prints the command for a mistake. A document in which a later write changed the same field is listed
+/// as a conflict, and stays as it is.
+#[derive(Clone, Debug, Args)]
+#[command(before_help = "Examples:
+  headwater undo shop --ns shop.members --fields tier --since 15:25 --until 15:26 --to-uri mongodb://writer@db1 --dry-run
+  headwater undo shop --ns 'school.*' --op drop --since -1h --to-uri-file writer.uri
+  headwater undo shop --written-by 5f0c1e2a9b7d4c31 --to-uri-file writer.uri\n")]
+pub struct Undo {
+    /// Deployment
+    #[arg(value_name = "NAME", add = complete::deployments())]
+    name: DeploymentName,
+    #[command(flatten)]
+    selection: Selecting,
+    /// Take later changes of this whole number for increments, and keep them; may be given several times
+    #[arg(long, value_name = "PATH")]
+    counter: Vec<String>,
+    /// Leave this field as the source has it; may be given several times
+    #[arg(long, value_name = "PATH")]
+    keep_field: Vec<String>,
+    /// Decide conflicts for the value before the mistake, or for that of the later write
+    #[arg(long, value_name = "VALUE", value_parser = preferences())]
+    prefer: Option<Preference>,
+    /// Apply --prefer only to the document with this _id; may be given several times
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "prefer")]
+    id: Vec<String>,
+    /// Write all conflicts to this file, one JSON document in each line
+    #[arg(long, value_name = "FILE")]
+    conflicts: Option<PathBuf>,
+    #[command(flatten)]
+    writing: Writing,
+    #[command(flatten)]
+    limits: Limits,
+}
+
+fn preferences() -> impl TypedValueParser<Value = Preference> {
+    PossibleValuesParser::new(["earlier", "later"]).try_map(|name| serde_json::from_value::<Preference>(name.into()))
+}
+
+/// Collection, kind and path.
+type Group = (String, ConflictKind, Option<String>);
+
+#[derive(Default, Serialize)]
+struct Report {
+    #[serde(flatten)]
+    view: UndoView,
+    #[serde(flatten)]
+    facts: Facts,
+    /// All conflicts, for JSON only.
+    conflict_list: Vec<UndoConflict>,
+    /// The size of each group of conflicts, and its first members.
+    #[serde(skip)]
+    groups: BTreeMap<Group, (usize, Vec<UndoConflict>)>,
+}
+
+impl Undo {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let source = Named {
+            deployment: self.name.clone(),
+            member: None,
+        };
+        let mut request = UndoRequest {
+            selection: self.selection.resolved(client, &source).await?,
+            uri: self.writing.uri()?,
+            counters: self.counter,
+            keep_fields: self.keep_field,
+            prefer: self.prefer,
+            ids: self.id,
+            dry_run: self.writing.dry_run || !self.writing.yes,
+            options: self.limits.options(&source),
+        };
+        let follow = async |request: &UndoRequest| {
+            // The file is created first, so that a wrong path stops the command before it writes.
+            let file = self.conflicts.as_deref().map(ConflictFile::create).transpose()?;
+            Report::receive(
+                Answer::ask(client, &source, "undo", request).await?,
+                request,
+                file,
+                format,
+            )
+            .await
+        };
+        let mut report = follow(&request).await?;
+        report.facts.report(format);
+        if request.dry_run && !self.writing.dry_run && (report.view.write > 0 || !report.view.definitions.is_empty()) {
+            if format == Format::Table {
+                eprintln!("{}", report.text(&self.name));
+            }
+            let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
+            confirm::typed(&about, &self.name.to_string(), false)?;
+            // What is written while the user reads the plan is not selected.
+            request.selection.since = report.facts.from.map(At::Position);
+            request.selection.until = report.facts.to.map(At::Position);
+            request.dry_run = false;
+            let plan = std::mem::replace(&mut report, follow(&request).await?);
+            report.facts.report_beyond(&plan.facts, format);
+        }
+        format.print(&report, |report| report.text(&self.name))?;
+        let conflicts = report.view.conflicts + report.view.definition_conflicts;
+        if conflicts == 0 || self.writing.dry_run {
+            return Ok(());
+        }
+        let message = format!(
+            "everything is taken back except for {}",
+            counted(conflicts as usize, "conflict")
+        );
+        Err(Failure::new(Exit::Incomplete, message).help(format!(
+            "--conflicts FILE lists them, and --prefer, --counter and --keep-field decide those of fields; {}",
+            again(&report.facts)
+        )))
+    }
+}
+
+/// How to repeat a selection, whose times may have been relative.
+fn again(facts: &Facts) -> String {
+    let times = facts
+        .from
+        .zip(facts.to)
+        .map(|(from, to)| format!(" with --since {} --until {}", Ts::from(from), Ts::from(to)));
+    format!("the same command{} writes only what is left", times.unwrap_or_default())
+}
+
+impl Report {
+    async fn receive(
+        mut answer: Answer,
+        request: &UndoRequest,
+        mut file: Option<ConflictFile<'_>>,
+        format: Format,
+    ) -> Outcome<Report> {
+        let (mut report, spinner) = (Report::default(), ProgressBar::new_spinner());
+        let receiving = async {
+            while let Some(line) = answer.next().await? {
+                match line {
+                    PastLine::Undo(view) => {
+                        spinner.set_message(format!("{} of {} written", view.written, view.write));
+                        report.view = view;
+                    }
+                    PastLine::Conflict(conflict) => {
+                        file.iter_mut()
+                            .try_for_each(|file| file.with(|out| writeln!(out, "{}", json!(conflict))))?;
+                        report.add(conflict, format);
+                    }
+                    _ => {}
+                }
+            }
+            file.iter_mut().try_for_each(|file| file.with(Write::flush))
+        };
+        let received = tokio::select! {
+            received = receiving => received,
+            // A handler would stay, and the question after a plan could then not be interrupted.
+            () = signals::stop_or_hangup(), if !request.dry_run => {
+                Err(Failure::new(Exit::Interrupted, "interrupted; the daemon stops writing within seconds"))
+            }
+        };
+        report.facts = answer.facts;
+        match (received, &report.view) {
+            (Ok(()), _) => Ok(report),
+            (
+                Err(failure),
+                UndoView {
+                    run: Some(run),
+                    written,
+                    write,
+                    ..
+                },
+            ) => Err(failure.help(format!(
+                "run {run} has written at least {written} of {write} documents; {}",
+                again(&report.facts)
+            ))),
+            (Err(failure), _) => Err(failure),
+        }
+    }
+
+    fn add(&mut self, conflict: UndoConflict, format: Format) {
+        if format == Format::Json {
+            return self.conflict_list.push(conflict);
+        }
+        let mut group = (conflict.namespace.clone(), conflict.kind, conflict.path.clone());
+        if self.groups.len() >= SHOWN && !self.groups.contains_key(&group) {
+            group.2 = None;
+        }
+        let (count, first) = self.groups.entry(group).or_default();
+        *count += 1;
+        first.extend((*count <= SHOWN).then_some(conflict));
+    }
+
+    fn text(&self, name: &DeploymentName) -> String {
+        let (view, documents) = (&self.view, |count: u64| counted(count as usize, "document"));
+        let (changes, names) = (counted(view.changes as usize, "change"), view.namespaces.join(", "));
+        let mut lines = vec![(
+            "selected",
+            format!("{changes} of {} in {names}", documents(view.documents)),
+        )];
+        if let Some(example) = &view.example {
+            let [now, then] = [&example.before, &example.after].map(|state| state.as_deref().unwrap_or("missing"));
+            lines.push(("example", format!("{now} → {then}")));
+        }
+        lines.extend(view.definitions.iter().map(|step| ("step", step.clone())));
+        lines.push(match view.run {
+            Some(_) => ("written", documents(view.written)),
+            None => (
+                "write",
+                format!("{}, of which {} with later changes", documents(view.write), view.merged),
+            ),
+        });
+        lines.push(("already right", view.already_right.to_string()));
+        lines.push(("conflicts", (view.conflicts + view.definition_conflicts).to_string()));
+        for ((namespace, kind, path), (count, first)) in &self.groups {
+            let kind = json!(kind).as_str().unwrap_or_default().replace('_', " ");
+            let path = path.as_ref().map(|path| format!(": {path}")).unwrap_or_default();
+            lines.push(("", format!("{count} {kind} in {namespace}{path}")));
+            lines.extend(first.iter().map(|conflict| {
+                let id = conflict.id.as_ref().map(|id| format!("_id {id} ")).unwrap_or_default();
+                ("", format!("  {id}{}", conflict.detail))
+            }));
+        }
+        lines.extend(
+            view.run
+                .iter()
+                .filter(|_| view.written > 0)
+                .map(|run| ("undo", undo_command(name, run))),
+        );
+        pairs(&Vec::from_iter(
+            lines
+                .into_iter()
+                .map(|(label, text)| (label, printable(text.trim_end()))),
+        ))
+    }
+}
+
+struct ConflictFile<'a>(&'a Path, BufWriter<File>);
+
+impl ConflictFile<'_> {
+    fn create(path: &Path) -> Outcome<ConflictFile<'_>> {
+        let file = File::create(path).map_err(|error| file_fault("write", path, &error))?;
+        Ok(ConflictFile(path, BufWriter::new(file)))
+    }
+
+    fn with(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Outcome {
+        write(&mut self.1).map_err(|error| file_fault("write", self.0, &error))
+    }
+}

@@ -1,0 +1,46 @@
+//! The options of the commands that write to the source.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_client::failure::Outcome;
+use headwater_model::DeploymentName;
+
+use crate::cli::{typed, uri};
+
+const URI: uri::Names = uri::Names {
+    file_flag: "--to-uri-file",
+    variable: "HEADWATER_TARGET_URI",
+};
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct Writing {
+    /// The source, with a user that may write to the collection. Leave the password out to be asked for it
+    #[arg(long, value_name = "URI", env = URI.variable, hide_env_values = true, value_parser = typed::text)]
+    #[arg(required_unless_present = "to_uri_file")]
+    to_uri: Option<String>,
+    /// The same from a file, which takes precedence; - for standard input
+    #[arg(long, value_name = "FILE")]
+    to_uri_file: Option<PathBuf>,
+    /// Show what would be done, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Skip the confirmation
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl Writing {
+    /// The connection string, with its password.
+    pub fn uri(&self) -> Outcome<String> {
+        URI.with_password(match &self.to_uri_file {
+            Some(file) => uri::from_file(file)?,
+            None => self.to_uri.clone().unwrap_or_default(),
+        })
+    }
+}
+
+/// The command that takes back the writes of a run.
+pub(super) fn undo_command(name: &DeploymentName, run: &str) -> String {
+    format!("headwater undo {name} --written-by {run} --to-uri URI")
+}

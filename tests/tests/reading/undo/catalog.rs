@@ -1,0 +1,173 @@
+//! Mistakes in collections, indexes and views.
+
+use headwater_tests::{Scope, contents};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drops_and_renames_are_taken_back() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (shop, other) = futures::try_join!(
+        Shop::start(&env, 1),
+        env.replica_set(ReplicaSetSpec::single().not_replayable())
+    )?;
+    let site = Site::of(&shop);
+    a_database_comes_back(&site).await?;
+    renames_and_indexes_come_back(&site).await?;
+    the_rest_is_left_to_a_person(&site).await?;
+
+    for commands in ["{delete: 'orders', deletes: [{q: {}, limit: 0}]}", "{dropDatabase: 1}"] {
+        let line = format!(
+            "undo default {} --yes --to-uri {}",
+            site.mistake("shop", commands).await?,
+            other.uri()
+        );
+        refused(site.headwater, &line, 5, "give the address of the source").await?;
+    }
+    Ok(())
+}
+
+pub async fn a_database_comes_back(site: &Site<'_>) -> Result<()> {
+    let commands = "{create: 'rooms', collation: {locale: 'de'}, validator: {n: {$gt: 0}}}
+        {createIndexes: 'rooms', indexes: [{key: {n: 1}, name: 'n', unique: true, collation: {locale: 'simple'}}]}
+        {insert: 'rooms', documents: [{_id: 'a', n: 1}, {_id: 'B', n: 2}]}
+        {createIndexes: 'pupils', indexes: [{key: {name: 1}, name: 'name'}]}
+        {insert: 'pupils', documents: [{_id: 1, name: 'Ann'}, {_id: 2, name: 'Bo'}]}
+        {create: 'large', viewOn: 'rooms', pipeline: [{$match: {n: 2}}]}";
+    site.run("school", commands).await?;
+    let read = async || anyhow::Ok(contents::read(&site.client, Scope::Users).await?.only(&["school"]));
+    let sound = read().await?;
+    let search = site.mistake("school", "{dropDatabase: 1}").await?;
+    // The application goes on, and so creates one of the collections again.
+    site.run(
+        "school",
+        "{insert: 'pupils', documents: [{_id: 2, name: 'Cy'}, {_id: 3, name: 'Di'}]}",
+    )
+    .await?;
+    let mistake = site
+        .advised(search.split(" --until").next().unwrap_or_default())
+        .await?;
+    let report = site.undo(&mistake).await?;
+    ensure!(conflicts(&report) == json!([["2", "inserted_again"]]), "{report}");
+    site.has(
+        "school.pupils",
+        "{_id:1,name:'Ann'} {_id:2,name:'Cy'} {_id:3,name:'Di'}",
+    )
+    .await?;
+    let report = site.undo(&format!("{mistake} --prefer earlier")).await?;
+    ensure!(report["written"] == 1 && report["definitions"] == json!([]), "{report}");
+    site.collection("school.pupils").delete_one(doc! { "_id": 3 }).await?;
+    sound.require_equal(&read().await?)
+}
+
+async fn renames_and_indexes_come_back(site: &Site<'_>) -> Result<()> {
+    let commands = "{insert: 'a', documents: [{_id: 1, n: 1}]}
+        {insert: 'b', documents: [{_id: 2}]}
+        {createIndexes: 'a', indexes: [{key: {n: 1}, name: 'n'}]}";
+    site.run("moved", commands).await?;
+    let update = site
+        .mistake(
+            "moved",
+            "{update: 'a', updates: [{q: {}, u: {$set: {n: 2}}}]}\n{dropIndexes: 'a', index: 'n'}",
+        )
+        .await?;
+    let rename = site
+        .mistake(
+            "admin",
+            "{renameCollection: 'moved.a', to: 'moved.b', dropTarget: true}",
+        )
+        .await?;
+    site.run("moved", "{update: 'b', updates: [{q: {}, u: {$set: {m: 1}}}]}")
+        .await?;
+    let since = update.split(" --until").next().unwrap_or_default();
+    let found = ask(
+        site.headwater,
+        &format!("changes {since} --ns moved.b --filter-after {{n:2,m:1}}"),
+    )
+    .await?;
+    assert_eq!(pick(&found["bursts"], &["namespace", "count"]), json!([["moved.b", 1]]));
+
+    assert_eq!(
+        site.undo(&format!("{update} --ns moved.a")).await?["definitions"],
+        json!(["create index n of moved.b"])
+    );
+    assert_eq!(
+        site.undo(&rename).await?["definitions"],
+        json!(["rename moved.b to moved.a", "create collection moved.b"])
+    );
+    let again = site.undo(&rename).await?;
+    assert!(again["run"].is_null() && conflicts(&again) == json!([]), "{again}");
+    assert_eq!(site.collection("moved.a").list_index_names().await?, ["_id_", "n"]);
+    site.has("moved.a", "{_id:1,n:1,m:1}").await?;
+    site.has("moved.b", "{_id:2}").await
+}
+
+async fn the_rest_is_left_to_a_person(site: &Site<'_>) -> Result<()> {
+    let commands = "{create: 'log', capped: true, size: 4096}
+        {insert: 'c', documents: [{_id: 1}]}
+        {insert: 'out', documents: [{_id: 2}]}
+        {create: 'gone'}";
+    site.run("manual", commands).await?;
+    let commands = "{drop: 'log'}
+        {collMod: 'c', validator: {a: 1}}
+        {createIndexes: 'c', indexes: [{key: {n: 1}, name: 'n'}]}
+        {aggregate: 'c', pipeline: [{$out: 'out'}], cursor: {}}
+        {insert: 'gone', documents: [{_id: 1}]}
+        {create: 'new'}";
+    let mistake = site.mistake("manual", commands).await?;
+    site.run("manual", "{drop: 'gone'}").await?;
+    let report = site.undo(&mistake).await?;
+    for reason in [
+        "it is capped",
+        "run collMod",
+        ".dropIndex(",
+        "result of $out",
+        "dropped, replaced or resharded later",
+        ".drop()",
+    ] {
+        assert!(
+            report["conflict_list"].to_string().contains(reason),
+            "{reason}: {report}"
+        );
+    }
+    assert!(report["run"].is_null(), "{report}");
+    site.run("manual", "{drop: 'out'}").await?;
+    assert_eq!(
+        conflicts(&site.undo(&format!("{mistake} --ns manual.out")).await?),
+        json!([])
+    );
+    site.has("manual.out", "{_id:2}").await
+}
+
+/// A shard key that moved, a chunk that moved afterwards, one `_id` on two shards, and the drop of a sharded collection.
+pub async fn shards_are_followed(site: &Site<'_>) -> Result<()> {
+    let commands = "{enableSharding: 'far', primaryShard: 'sh0'}
+        {shardCollection: 'far.c', key: {k: 1}}
+        {split: 'far.c', middle: {k: 0}}
+        {split: 'far.c', middle: {k: -5}}
+        {moveChunk: 'far.c', find: {k: 0}, to: 'sh1'}";
+    site.run("admin", commands).await?;
+    site.run(
+        "far",
+        "{insert: 'c', documents: [{_id: 1, k: 1}, {_id: 2, k: -9}, {_id: 3, k: 3}, {_id: 3, k: -3}]}",
+    )
+    .await?;
+    let (far, since) = (site.collection("far.c"), site.now().await?);
+    far.update_one(doc! { "k": 1 }, doc! { "$set": { "k": -1 } }).await?;
+    far.update_many(doc! {}, doc! { "$set": { "wrong": 1 } }).await?;
+    let mistake = format!("--since {since} --until {}", site.now().await?);
+    site.run("admin", "{moveChunk: 'far.c', find: {k: -9}, to: 'sh1'}")
+        .await?;
+    far.update_many(doc! {}, doc! { "$set": { "later": 1 } }).await?;
+    assert_eq!(conflicts(&site.undo(&mistake).await?), json!([["3", "ambiguous"]]));
+    assert_eq!(far.delete_many(doc! { "wrong": 1 }).await?.deleted_count, 2);
+    site.has("far.c", "{_id:1,k:1,later:1} {_id:2,k:-9,later:1}").await?;
+    let report = site.undo(&site.mistake("far", "{drop: 'c'}").await?).await?;
+    ensure!(
+        report["conflict_list"]
+            .to_string()
+            .contains("it was sharded; `headwater restore"),
+        "{report}"
+    );
+    Ok(())
+}
