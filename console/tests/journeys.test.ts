@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import type { AlertView, RestorePlanView, RestoreView, RewindView } from "../generated/api";
+import type { AlertView, RestorePlanView, RestoreView, RewindView, UndoView } from "../generated/api";
 import { sampleOrders, startShop } from "./environment/shop";
 import type { User } from "./environment/user";
 
@@ -78,6 +78,44 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.press("Start rewind");
     await user.sees("The rewind is complete.");
     assert.deepEqual(await orders.find().sort("_id").toArray(), [...sampleOrders(90), { _id: 91 }]);
+  });
+
+  journey("a row of changes is undone, with its conflict, and that undo too", async (user) => {
+    await shop.add("shop");
+    const orders = shop.collection(`undone-${device}`);
+    await orders.insertMany(sampleOrders(9));
+    await orders.updateMany({}, { $set: { status: "lost" } });
+    await orders.updateOne({ _id: 2 }, { $set: { status: "found" } });
+    await orders.updateOne({ _id: 3 }, { $set: { customer: 99 } });
+    const all = () => orders.find().sort("_id").toArray();
+    const damaged = await all();
+    async function review() {
+      await user.type("Connection string", source.uri);
+      await user.next("Review");
+      await user.confirm("shop");
+    }
+    await user.signIn(servers.adminKey);
+    await user.follow("shop");
+    const row = user.row(`shop.undone-${device}`, "status", "no session");
+    await user.press("Example", row);
+    for (const text of ['"paid"', '"lost"']) await user.sees(text, user.page.getByRole("dialog"));
+    await user.submit("Close");
+    await user.follow("Undo", row);
+    await review();
+    await user.sees('was "shipped", became "lost", then "found"');
+    assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 8);
+    await user.press("Start undo");
+    await user.sees("Everything is taken back except for 1 conflict.");
+    const later = [{}, { status: "found" }, { customer: 99 }];
+    assert.deepEqual(
+      await all(),
+      sampleOrders(9).map((order, index) => ({ ...order, ...later[index] })),
+    );
+    await user.follow("Undo this undo");
+    await review();
+    await user.press("Start undo");
+    await user.sees("The undo is complete.");
+    assert.deepEqual(await all(), damaged);
   });
 
   journey("a viewer sees its own deployment, and cannot restore", async (user) => {

@@ -15,6 +15,7 @@ import type {
   RewindRequest,
   ScheduleChange,
   SnapshotChange,
+  UndoRequest,
   VerificationRequest,
   VersionsRequest,
 } from "../../generated/api";
@@ -72,6 +73,7 @@ export function deploymentApi(name: string) {
     changes: (body: ChangesRequest, abort: AbortSignal) => linesOf(POST(`${BASE}/changes`, streamed(body, abort))),
     versions: (body: VersionsRequest, abort: AbortSignal) => linesOf(POST(`${BASE}/versions`, streamed(body, abort))),
     diff: (body: DiffRequest, abort: AbortSignal) => linesOf(POST(`${BASE}/diff`, streamed(body, abort))),
+    undo: (body: UndoRequest, abort: AbortSignal) => linesOf(POST(`${BASE}/undo`, streamed(body, abort))),
     rewind: (body: RewindRequest, abort?: AbortSignal) => linesOf(POST(`${BASE}/rewind`, streamed(body, abort))),
   };
 }

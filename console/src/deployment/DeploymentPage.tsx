@@ -8,6 +8,7 @@ import { hostsOf } from "../model/commands";
 import { behindText } from "../model/format";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
+import { UndoTab } from "../restore/UndoTab";
 import { DeploymentContext, lastBehind } from "../state/deployment";
 import { usePoll } from "../state/requests";
 import { deploymentLink, route } from "../state/route";
@@ -25,12 +26,14 @@ import { SnapshotsTab } from "./SnapshotsTab";
 /** The request surveys all deployments, so it is made less often than that for this one. */
 const ALERTS_POLL_MS = 30_000;
 
-const TABS: { title: string; View: ComponentType; right?: Right }[] = [
+/** A tab that `needsLink` is listed only while it is open. */
+const TABS: { title: string; View: ComponentType; right?: Right; needsLink?: boolean }[] = [
   { title: "Timeline", View: TimelineTab },
   { title: "Browse", View: BrowseTab, right: "restore" },
   { title: "Compare", View: CompareTab, right: "restore" },
   { title: "Restore", View: RestoreTab, right: "restore" },
   { title: "Rewind", View: RewindTab, right: "restore" },
+  { title: "Undo", View: UndoTab, right: "restore", needsLink: true },
   { title: "Snapshots", View: SnapshotsTab },
   { title: "Schedule", View: ScheduleTab },
   { title: "Holds", View: HoldsTab },
@@ -62,7 +65,7 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
           {behind && <Notice tone="warning">{behindText(behind)}</Notice>}
           <OtherAlerts name={view.name} />
           <nav class="tabs" aria-label="Deployment">
-            {TABS.filter(({ right }) => may(right)).map(({ title }) => (
+            {TABS.filter((one) => may(one.right) && (!one.needsLink || one === current)).map(({ title }) => (
               <a
                 key={title}
                 href={deploymentLink(name, title.toLowerCase())}

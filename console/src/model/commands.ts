@@ -1,6 +1,6 @@
 // The command lines that do the same as a request.
 
-import type { Destination, DiffRequest, RestoreRequest, RewindRequest, Topology } from "../../generated/api";
+import type { Destination, DiffRequest, RestoreRequest, RewindRequest, Topology, UndoRequest } from "../../generated/api";
 import { instantText } from "./instant";
 
 type Flags = Record<string, string | string[] | boolean | null | undefined>;
@@ -48,6 +48,26 @@ export function restoreCommand(name: string, request: RestoreRequest) {
     drop: request.drop,
     "allow-older-target": request.allow_older_target,
     ...targetFlags(request.to),
+  });
+}
+
+export function undoCommand(name: string, { selection, ...request }: UndoRequest) {
+  return command("undo", name, {
+    ns: selection.namespaces,
+    op: selection.operations,
+    fields: selection.fields,
+    session: selection.session,
+    transaction: selection.transaction,
+    "written-by": selection.written_by,
+    filter: selection.filter,
+    "filter-before": selection.filter_before,
+    "filter-after": selection.filter_after,
+    since: selection.since && instantText(selection.since),
+    until: selection.until && instantText(selection.until),
+    prefer: request.prefer,
+    counter: request.counters,
+    "keep-field": request.keep_fields,
+    ...targetFlags({ uri: request.uri }),
   });
 }
 

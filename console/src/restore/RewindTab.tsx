@@ -97,17 +97,23 @@ function What({ request, next, back }: Props) {
 }
 
 function Where({ request, next, back }: Props) {
-  const { view } = useDeployment();
   return (
     <Form submit="Next" buttons={back} onSubmit={(values) => next({ uri: values.text("uri") })}>
-      <Field
-        label="Connection string"
-        name="uri"
-        required
-        defaultValue={request.uri}
-        placeholder={view.uri}
-        hint="It leads to the source, with a user that has the role readWrite on the database. The daemon connects with it."
-      />
+      <SourceField uri={request.uri} />
     </Form>
+  );
+}
+
+export function SourceField({ uri }: { uri: string }) {
+  const { view } = useDeployment();
+  return (
+    <Field
+      label="Connection string"
+      name="uri"
+      required
+      defaultValue={uri}
+      placeholder={view.uri}
+      hint="It leads to the source, with a user that has the role readWrite on the database. The daemon connects with it."
+    />
   );
 }

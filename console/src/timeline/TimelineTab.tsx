@@ -46,14 +46,14 @@ export function TimelineTab() {
       {mayRead && (
         <Card
           title="Changes"
-          about="Drops, renames and the largest bursts, by default of the last hour. Each action starts from the instant before the change."
+          about="Drops, renames and the largest bursts, by default of the last hour. Undo takes back one row; the other actions start from the instant before it."
         >
           <ChangeSearch onSearch={searchAgain} />
           <Loaded from={changes.busy ? { busy: true, retry: changes.retry } : changes}>
             {(found) => (
               <>
                 <Remarks of={found?.remark} />
-                <Bursts bursts={found?.burst ?? []} />
+                <Bursts bursts={found?.burst ?? []} filter={search.filter} />
               </>
             )}
           </Loaded>

@@ -1,24 +1,39 @@
-import type { Burst, ChangesRequest } from "../../generated/api";
+import { useState } from "preact/hooks";
+import type { Burst, ChangesRequest, DocumentDiff, Selection } from "../../generated/api";
+import { collect } from "../api/lines";
+import { DocumentView } from "../browse/DocumentView";
 import { formatCount, formatSpan } from "../model/format";
 import { comparePositions, parseInstant, positionText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
 import { timeZone } from "../state/preferences";
+import { useLoad } from "../state/requests";
 import { deploymentLink } from "../state/route";
+import { Dialog } from "../ui/actions";
 import { Form, type FormValues } from "../ui/Form";
 import { Field } from "../ui/fields";
 import { Table } from "../ui/lists";
+import { Loaded } from "../ui/status";
 import { Detailed, Time, UserText } from "../ui/text";
 import { OperationBadge } from "./OperationBadge";
+
+/** An example is searched this long after the first change: a transaction over shards is logged after it commits. */
+const EXAMPLE_SECONDS = 5;
 
 export function ChangeSearch({ onSearch }: { onSearch: (request: ChangesRequest) => void }) {
   function submit({ text, list }: FormValues) {
     const instant = (name: string) => (text(name) ? parseInstant(text(name), timeZone.value) : null);
-    onSearch({ since: instant("since"), until: instant("until"), namespaces: list("namespace") });
+    onSearch({
+      since: instant("since"),
+      until: instant("until"),
+      namespaces: list("namespace"),
+      filter: text("filter") || null,
+    });
   }
   return (
     <div class="inline-form">
       <Form submit="Search" onSubmit={submit}>
         <Field label="Collections" name="namespace" placeholder="all, or a pattern such as shop.*" />
+        <Field label="Documents" name="filter" placeholder="all, or a filter" />
         <Field label="Since" name="since" placeholder="-1h" />
         <Field label="Until" name="until" placeholder="latest" />
       </Form>
@@ -26,15 +41,87 @@ export function ChangeSearch({ onSearch }: { onSearch: (request: ChangesRequest)
   );
 }
 
-export function Bursts({ bursts }: { bursts: Burst[] }) {
+export function UndoLink({ selection, label }: { selection: Selection; label: string }) {
   const { name } = useDeployment();
-  function actions({ before, last, namespace, is_database, operation }: Burst) {
+  return (
+    <a class="button" href={deploymentLink(name, "undo", { selection: JSON.stringify(selection) })}>
+      {label}
+    </a>
+  );
+}
+
+export function Example({ of: { before, after }, titles }: { of: DocumentDiff; titles: [string, string] }) {
+  const sides = [
+    { json: before, other: after, mark: "del" },
+    { json: after, other: before, mark: "ins" },
+  ] as const;
+  return (
+    <div class="pair difference">
+      {sides.map((side, index) => (
+        <div key={side.mark}>
+          <small>{titles[index]}</small>
+          <DocumentView {...side} />
+        </div>
+      ))}
+    </div>
+  );
+}
+
+/** The oplog has no old values, so an example is read only when the user asks for it. */
+function ExampleOf({ burst, filter }: { burst: Burst; filter?: string | null }) {
+  const { api } = useDeployment();
+  const request: ChangesRequest = {
+    namespaces: [burst.namespace],
+    operations: [burst.operation],
+    fields: burst.fields ? [burst.fields] : [],
+    session: burst.session,
+    since: { position: burst.before },
+    until: { position: { t: burst.first.t + EXAMPLE_SECONDS, i: 0 } },
+    filter,
+    example: true,
+  };
+  const loading = useLoad((abort) => collect(api.changes(request, abort)));
+  const example = loading.data?.difference?.[0];
+  return (
+    <Loaded from={loading}>
+      {() =>
+        example ? <Example of={example} titles={["Before", "After"]} /> : <p class="empty">No example was found.</p>
+      }
+    </Loaded>
+  );
+}
+
+function originOf({ is_steady, transaction, session }: Burst) {
+  if (is_steady) return "steady traffic";
+  if (transaction) return "one transaction";
+  if (session === "none") return "no session";
+  return session === "any" ? "several sessions" : "one session";
+}
+
+function fieldsOf({ operation, fields }: Burst) {
+  if (operation !== "update" || fields === "*") return "whole documents";
+  return fields ? <UserText>{fields.replaceAll(",", ", ")}</UserText> : "other fields";
+}
+
+const isOfDocuments = ({ operation }: Burst) => ["insert", "update", "delete"].includes(operation);
+
+export function Bursts({ bursts, filter }: { bursts: Burst[]; filter?: string | null }) {
+  const [opened, setOpened] = useState<Burst>();
+  const { name } = useDeployment();
+  function actions(burst: Burst) {
+    const { before, last, namespace, is_database, operation, selection } = burst;
     const link = (tab: string) =>
       deploymentLink(name, tab, { at: positionText(before), to: positionText(last), ns: namespace });
     // No link leads to a rewind: a burst may include the writes of applications, and it would take those back too.
     return (
       operation !== "create" && (
         <>
+          {selection && <UndoLink selection={selection} label="Undo" />}
+          {isOfDocuments(burst) && (
+            <button type="button" aria-haspopup="dialog" onClick={() => setOpened(burst)}>
+              Example
+            </button>
+          )}
           {!is_database && (
             <a class="button" href={link("browse")}>
               Browse
@@ -51,34 +138,43 @@ export function Bursts({ bursts }: { bursts: Burst[] }) {
     );
   }
   return (
-    <Table
-      label="Changes"
-      rows={bursts.toSorted((a, b) => comparePositions(b.first, a.first))}
-      id={(burst) => positionText(burst.first) + burst.operation + burst.namespace}
-      empty="No change was found. To search further back, enter a time such as -2d under Since."
-      actions={actions}
-      columns={{
-        Time: ({ first, last }) => (
-          <Detailed detail={last.t > first.t && `for ${formatSpan(last.t - first.t)}`}>
-            <Time of={first} />
-          </Detailed>
-        ),
-        Operation: (burst) => <OperationBadge operation={burst.operation} />,
-        Collection: ({ namespace, renamed_to }) => (
-          <Detailed
-            detail={
-              renamed_to && (
-                <>
-                  to <UserText>{renamed_to}</UserText>
-                </>
-              )
-            }
-          >
-            <UserText>{namespace}</UserText>
-          </Detailed>
-        ),
-        Count: (burst) => formatCount(burst.count),
-      }}
-    />
+    <>
+      <Table
+        label="Changes"
+        rows={bursts.toSorted((a, b) => comparePositions(b.first, a.first))}
+        id={(burst) => positionText(burst.first) + burst.operation + burst.namespace + burst.fields + burst.session}
+        empty="No change was found. To search further back, enter a time such as -2d under Since."
+        actions={actions}
+        columns={{
+          Time: ({ first, last }) => (
+            <Detailed detail={last.t > first.t && `for ${formatSpan(last.t - first.t)}`}>
+              <Time of={first} />
+            </Detailed>
+          ),
+          Operation: (burst) => <OperationBadge operation={burst.operation} />,
+          Collection: ({ namespace, renamed_to }) => (
+            <Detailed
+              detail={
+                renamed_to && (
+                  <>
+                    to <UserText>{renamed_to}</UserText>
+                  </>
+                )
+              }
+            >
+              <UserText>{namespace}</UserText>
+            </Detailed>
+          ),
+          Fields: (burst) =>
+            isOfDocuments(burst) ? <Detailed detail={originOf(burst)}>{fieldsOf(burst)}</Detailed> : null,
+          Count: (burst) => formatCount(burst.count),
+        }}
+      />
+      {opened && (
+        <Dialog title="One of these changes" onClose={() => setOpened(undefined)}>
+          <ExampleOf burst={opened} filter={filter} />
+        </Dialog>
+      )}
+    </>
   );
 }

@@ -49,6 +49,12 @@ export async function tour(
     () => user.sees("staging"),
   );
   await stop("timeline", tab("timeline"), () => user.page.locator("svg .loss").last().click());
+  await stop(
+    "undo-review",
+    () => user.follow("Undo", user.row("shop.orders", "update")),
+    connect(source.uri),
+    next("Review"),
+  );
   await stop("browse", tab("browse"), () => user.type("Filter", "{ _id: { $lt: 4 } }"), press("Find"));
   await stop("versions", press("History"));
   await stop("compare-to", tab("compare"), next("What"), next("To"));

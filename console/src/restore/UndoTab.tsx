@@ -1,0 +1,73 @@
+import { useState } from "preact/hooks";
+import type { Selection, UndoRequest } from "../../generated/api";
+import { parameter } from "../state/route";
+import { Form, type FormValues } from "../ui/Form";
+import { ListField, Select } from "../ui/fields";
+import { Notice } from "../ui/status";
+import { SourceField } from "./RewindTab";
+import { UndoReview } from "./UndoReview";
+import { type StepProps, Wizard } from "./Wizard";
+
+const PREFERENCES = {
+  none: "Leave the document as it is, and list it",
+  later: "Keep the later value",
+  earlier: "Write the value from before the mistake",
+};
+
+/** The daemon checks the selection, and the plan shows it. */
+function linkedSelection(): Selection | undefined {
+  try {
+    return JSON.parse(parameter("selection") ?? "");
+  } catch {
+    return undefined;
+  }
+}
+
+export function UndoTab() {
+  const selection = linkedSelection();
+  if (!selection) return <Notice tone="info">Choose Undo in a row of Changes, in the tab Timeline.</Notice>;
+  const initial: UndoRequest = { selection, uri: "", dry_run: true };
+  return (
+    <Wizard
+      title="Undo"
+      about="Takes back the chosen changes at the source, field by field, and keeps all others."
+      initial={initial}
+      steps={{ Where, Review: UndoReview }}
+    />
+  );
+}
+
+function Where({ request, next }: StepProps<UndoRequest>) {
+  const [prefer, setPrefer] = useState<keyof typeof PREFERENCES>(request.prefer ?? "none");
+  function submit({ text, list }: FormValues) {
+    next({
+      uri: text("uri"),
+      prefer: prefer === "none" ? null : prefer,
+      counters: list("counters"),
+      keep_fields: list("keep"),
+    });
+  }
+  return (
+    <Form submit="Next" onSubmit={submit}>
+      <SourceField uri={request.uri} />
+      <Select
+        label="If a later write changed the same field"
+        options={PREFERENCES}
+        value={prefer}
+        onValue={setPrefer}
+      />
+      <ListField
+        label="Counters (optional)"
+        name="counters"
+        initial={request.counters}
+        hint="One path in each line. Later changes of these numbers count as increments, and stay."
+      />
+      <ListField
+        label="Fields to leave alone (optional)"
+        name="keep"
+        initial={request.keep_fields}
+        hint="One path in each line, such as updatedAt."
+      />
+    </Form>
+  );
+}
