@@ -1,11 +1,13 @@
 //! The demo: backup and restore with three daemons and a real replica set of three members. `cargo xtask demo` runs this.
 
-use std::time::Instant;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_model::Ts;
 use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, ThreeDaemons, contents};
+use mongodb::Collection;
 use serde_json::Value;
 
 const ORDERS: i64 = 50_000;
@@ -75,16 +77,11 @@ async fn main() -> Result<()> {
         killed.elapsed().as_secs_f64(),
         trio.node_at(now).await?
     ));
+
+    undo_under_traffic(&trio, &orders, &source.uri()).await?;
     let wanted = contents::read(source.client(), Scope::Users).await?;
 
-    announce("Then an operator makes a mistake: db.orders.deleteMany({}).");
-    orders.delete_many(doc! {}).await?;
-    until_stored(&trio, source.mark("after the deletion").await?).await?;
-    undo_deletion(&trio, &source.uri()).await?;
-    let rewound = contents::read(source.client(), Scope::Users).await?;
-    wanted.require_equal(&rewound).context("the rewound data differs")?;
-
-    announce("Every order is back at the source. A second mistake drops the collection, which takes a restore.");
+    announce("A second mistake drops the collection. This time it is restored to another server.");
     let before = source.mark("just before the drop").await?;
     shop.collection::<Document>("orders").drop().await?;
     let after = source.mark("after the mistake").await?;
@@ -117,20 +114,56 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Finds the deletion in the backup, looks at what it removed, and writes that back.
-async fn undo_deletion(trio: &ThreeDaemons, uri: &str) -> Result<()> {
-    let found = trio.commands().json(&["changes", "shop", "--op", "delete"]).await?;
-    let before = position(&found["bursts"][0]["before"]).context("the deletion was not found")?;
-    for line in [
-        "changes shop".to_owned(),
-        format!("query shop.orders --at {before} --limit 3"),
-        format!("rewind shop --ns shop.orders --to {before} --only deleted --yes --to-uri {uri}"),
-    ] {
+/// Makes a mistake while an application writes, finds it in the backup, and takes it back.
+async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, uri: &str) -> Result<()> {
+    let run = async |line: &str| {
         announce(&format!("headwater {line}"));
         let ended = trio.commands().run(line.split(' ')).await?;
         ensure!(ended.code == 0, "the command failed:\n{}", ended.stderr);
         println!("{}", indented(&ended.stdout));
-    }
+        Ok(ended.stdout)
+    };
+    let is_over = Cell::new(false);
+    let application = async {
+        let (mut ticks, mut viewed) = (tokio::time::interval(Duration::from_millis(20)), 0);
+        while !is_over.get() && viewed < ORDERS {
+            ticks.tick().await;
+            // The step is a prime, so each order comes once.
+            let id = order(&(viewed * 7919 % ORDERS)).remove("_id");
+            orders
+                .update_one(doc! { "_id": id }, doc! { "$inc": { "views": 1 } })
+                .await?;
+            viewed += 1;
+        }
+        Ok(viewed)
+    };
+    let operator = async {
+        announce(
+            "While customers view orders, an operator runs db.orders.updateMany({n: {$lt: 20000}}, {$set: {price: 0}}).",
+        );
+        orders
+            .update_many(doc! { "n": { "$lt": 20_000 } }, doc! { "$set": { "price": 0 } })
+            .await?;
+        let found = run("changes shop").await?;
+        let (_, advised) = found
+            .split_once("headwater undo ")
+            .context("the mistake was not found")?;
+        run(&format!("undo {} --yes", advised.trim_end().replace("URI", uri))).await?;
+        is_over.set(true);
+        anyhow::Ok(())
+    };
+    let (viewed, ()) = futures::try_join!(application, operator)?;
+    let damaged = orders
+        .count_documents(doc! { "$expr": { "$ne": ["$price", { "$mod": ["$n", 97] }] } })
+        .await?;
+    let kept = orders.count_documents(doc! { "views": 1 }).await?;
+    ensure!(
+        (damaged, kept) == (0, viewed as u64),
+        "{damaged} prices are wrong, and {kept} of {viewed} views are counted"
+    );
+    announce(&format!(
+        "Every price is back, and all {viewed} views that were counted meanwhile are still there."
+    ));
     Ok(())
 }
 
