@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_model::Ts;
-use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, ThreeDaemons, contents};
+use headwater_tests::{Mongod, MongodSpec, ReplicaSetSpec, Scope, TestEnvironment, ThreeDaemons, contents};
 use mongodb::Collection;
 use serde_json::Value;
 
@@ -105,6 +105,19 @@ async fn main() -> Result<()> {
 
     let found = contents::read(target.client(), Scope::Users).await?;
     wanted.require_equal(&found).context("the restored data differs")?;
+
+    announce("A large database comes back faster as a data directory, which no server has to write.");
+    let folder = env.new_folder("restored")?;
+    let data = folder.join("data").display().to_string();
+    let line = ["restore", "shop", "--at", &instant, "--to-dbpath", &data];
+    announce(&format!("headwater {}", line.join(" ")));
+    let done = trio.commands().run(line).await?;
+    ensure!(done.code == 0, "the restore failed:\n{}", done.stderr);
+    println!("{}", indented(&done.stdout));
+    announce("A mongod starts on it.");
+    let server = Mongod::start(MongodSpec::default(), folder).await?;
+    let found = contents::read(server.client(), Scope::Users).await?;
+    wanted.require_equal(&found).context("the data directory differs")?;
     announce(&format!(
         "Verified as equal: every document, byte for byte, with options and indexes: {} documents in {} collections. {} s in all.",
         found.documents(),
