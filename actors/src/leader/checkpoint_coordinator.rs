@@ -14,7 +14,7 @@ use headwater_cluster::checkpoints::{self, Stage};
 use headwater_model::{DeploymentName, SnapshotId};
 use tokio::time::Instant;
 
-use crate::leader::submit_plan;
+use crate::leader::{Leadership, submit_plan};
 use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};
 
 /// How often it plans without a message: checkpoints become due, and their stages time out, by time alone.
@@ -29,13 +29,14 @@ impl Actor for CheckpointCoordinator {
 impl Supervised for CheckpointCoordinator {
     const NAME: &'static str = "checkpoint coordinator";
     const ROLE: Role = Role::Vital;
-    type Given = NodeContext;
+    type Given = (NodeContext, Arc<Leadership>);
     type Work = Barriers;
 
-    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((ctx, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
         Ok(CheckpointCoordinator(Steps::new(
             Barriers {
                 ctx,
+                leadership,
                 open: BTreeMap::new(),
             },
             place,
@@ -57,6 +58,7 @@ impl Handler<ControlChanged> for CheckpointCoordinator {
 
 pub(crate) struct Barriers {
     ctx: NodeContext,
+    leadership: Arc<Leadership>,
     /// The stage of each open checkpoint, and since when this node has seen it there: the clocks of nodes differ.
     open: BTreeMap<(DeploymentName, SnapshotId), (Stage, Instant)>,
 }
@@ -84,6 +86,9 @@ impl Barriers {
 
 impl Work for Barriers {
     async fn step(&mut self) -> Result<NextStep, Fault> {
+        if self.leadership.leads_for().is_none() {
+            return Ok(NextStep::After(PLAN_EVERY));
+        }
         for command in self.plan() {
             match &command {
                 Command::FailCheckpoint { name, id, why } => {

@@ -11,7 +11,7 @@ use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::levels;
 use headwater_store::release;
 
-use crate::leader::submit_plan;
+use crate::leader::{Leadership, submit_plan};
 use crate::node::failure_detector::Peers;
 use crate::tree::{Place, Role, Steps, Supervised};
 
@@ -27,11 +27,11 @@ impl Actor for FeatureLevel {
 impl Supervised for FeatureLevel {
     const NAME: &'static str = "feature level";
     const ROLE: Role = Role::Patient;
-    type Given = (NodeContext, Arc<Peers>);
+    type Given = (NodeContext, Arc<Peers>, Arc<Leadership>);
     type Work = Raising;
 
-    async fn build((ctx, peers): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(FeatureLevel(Steps::new(Raising { ctx, peers }, place)))
+    async fn build((ctx, peers, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(FeatureLevel(Steps::new(Raising { ctx, peers, leadership }, place)))
     }
 
     fn steps(&mut self) -> &mut Steps<Raising> {
@@ -42,12 +42,16 @@ impl Supervised for FeatureLevel {
 pub(crate) struct Raising {
     ctx: NodeContext,
     peers: Arc<Peers>,
+    leadership: Arc<Leadership>,
 }
 
 impl Raising {
     async fn raise(&self) -> Result<(), String> {
         let control = &self.ctx.control;
-        let planned = || levels::plan(&control.state(), control.members().into_keys(), &self.peers.programs());
+        let planned = || {
+            self.leadership.leads_for()?;
+            levels::plan(&control.state(), control.members().into_keys(), &self.peers.programs())
+        };
         let Some((level, _)) = planned() else { return Ok(()) };
         release::announce(&*self.ctx.objects, &needs(level))
             .await

@@ -32,8 +32,13 @@ impl Supervised for LeaderSupervisor {
         let (leadership, host) = (&node.leadership, &node.ctx.host);
         let _children = [
             place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
-            place.supervise(Lane::Control, Subject::Node, &leadership.coordinator, node.ctx.clone()),
-            place.supervise_timer::<FeatureLevel>((node.ctx.clone(), node.peers.clone())),
+            place.supervise(
+                Lane::Control,
+                Subject::Node,
+                &leadership.coordinator,
+                (node.ctx.clone(), leadership.clone()),
+            ),
+            place.supervise_timer::<FeatureLevel>((node.ctx.clone(), node.peers.clone(), leadership.clone())),
             // These read every deployment or the whole trash, which would delay pings.
             place.supervise::<AlertMonitor>(
                 Lane::Data(0),
