@@ -65,10 +65,20 @@ pub trait Resumable: Send + Sync {
 pub struct Lines(pub mpsc::Sender<PastLine>);
 
 impl Lines {
-    /// Sends a line; waits while the reader is behind.
+    /// Sends a line; waits while the reader is behind. Small documents queue up, so that threads need not switch for each. Any other
+    /// line may have 16 MiB, and so waits until the queue is empty.
     pub async fn send(&self, line: PastLine) -> Result<(), Refusal> {
-        let sent = self.0.send(line).await;
-        sent.map_err(|_| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
+        const SMALL_BYTES: usize = 16 << 10;
+        let is_small = matches!(&line, PastLine::Document(text) if text.len() <= SMALL_BYTES);
+        let places = self
+            .0
+            .reserve_many(if is_small { 1 } else { self.0.max_capacity() })
+            .await;
+        let sent = places
+            .ok()
+            .and_then(|mut places| places.next())
+            .map(|place| place.send(line));
+        sent.ok_or_else(|| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
     }
 
     async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), Refusal> {

@@ -23,7 +23,9 @@ use super::recent::Recent;
 use crate::base::archive::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
 use crate::replica_set::scratch::{remove_scratch, scratch};
 
-/// Lines, and chunks, that wait for a slow reader. They are few, since each can hold a document of 16 MiB.
+/// Small documents that wait for the thread that sends them: about one chunk of usual ones, and 4 MiB at most.
+const WAITING_LINES: usize = 256;
+/// Chunks that wait for a slow reader. They are few, since each can hold a document of 16 MiB.
 const WAITING: usize = 2;
 /// Lines are sent together once they have this many bytes, to save system calls.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -78,7 +80,7 @@ where
     let scratch = scratch(subject.anchor(), folder).await?;
     let meter = Meter::new(options.max_read_bytes.unwrap_or(limits::PAST_READ_DEFAULT_BYTES));
     let reading = Arc::new(Reading::new(subject, scratch, meter.clone(), reads.recent.clone()));
-    let (sender, lines) = mpsc::channel(WAITING);
+    let (sender, lines) = mpsc::channel(WAITING_LINES);
     if let Some(behind) = behind {
         // The channel is new, so it has room.
         _ = sender.try_send(PastLine::Remark(behind.to_string()));
