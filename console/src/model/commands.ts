@@ -1,6 +1,13 @@
 // The command lines that do the same as a request.
 
-import type { Destination, DiffRequest, RestoreRequest, RewindRequest, Topology, UndoRequest } from "../../generated/api";
+import type {
+  Destination,
+  DiffRequest,
+  RestoreRequest,
+  RewindRequest,
+  Topology,
+  UndoRequest,
+} from "../../generated/api";
 import { instantText } from "./instant";
 
 type Flags = Record<string, string | string[] | boolean | null | undefined>;

@@ -78,10 +78,18 @@ function Progress({ restore }: { restore: RestoreView }) {
     <Card title={isRunning ? "Progress" : "Result"}>
       {isRunning && <progress aria-label="Bytes written" value={restore.bytes_done} max={restore.bytes_total || 1} />}
       <Notice tone="info">
-        {isRunning && restore.plan.to === "archive" && "The archive is made while you download it. Keep this tab open until it is saved."}
+        {isRunning &&
+          restore.plan.to === "archive" &&
+          "The archive is made while you download it. Keep this tab open until it is saved."}
       </Notice>
       <Notice tone="info">{waits_for !== null && `This restore begins when restore ${waits_for} has ended.`}</Notice>
-      <Notice tone="good">{state === "finished" && restore.left_out.length === 0 && "The restore is complete."}</Notice>
+      <Notice tone="good">
+        {state === "finished" &&
+          restore.left_out.length === 0 &&
+          (restore.plan.to === "dbpath"
+            ? "The data were sent. The command says whether the directory is complete."
+            : "The restore is complete.")}
+      </Notice>
       <Notice tone={isRunning ? "warning" : "bad"}>{restore.error}</Notice>
       <Notice tone="warning">{!isStreamed && (state === "cancelled" || state === "failed") && INCOMPLETE}</Notice>
       <Remarks of={[...restore.left_out.map((text) => `Left out: ${text}`), ...restore.notes]} />

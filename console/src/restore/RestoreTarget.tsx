@@ -21,7 +21,8 @@ function parseRename(line: string): Rename {
 
 export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>) {
   const { isSharded, members } = useDeployment();
-  const before: { uri?: string; cluster?: Record<string, string>; dbpath?: Topology } = request.to === "archive" ? {} : request.to;
+  const before: { uri?: string; cluster?: Record<string, string>; dbpath?: Topology } =
+    request.to === "archive" ? {} : request.to;
   const [kind, setKind] = useState(Object.keys(before)[0] ?? "archive");
   function destination(values: FormValues): Destination {
     if (kind === "archive") return kind;
@@ -55,7 +56,9 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
           hint="The daemon connects with it. The user needs the roles restore and readWriteAnyDatabase."
         />
       )}
-      {kind === "dbpath" && <TopologyFields before={before.dbpath} members={isSharded && !request.replica_set ? members : []} />}
+      {kind === "dbpath" && (
+        <TopologyFields before={before.dbpath} members={isSharded && !request.replica_set ? members : []} />
+      )}
       {kind === "cluster" &&
         members.map((member) => (
           <Field

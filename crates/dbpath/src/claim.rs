@@ -64,6 +64,7 @@ impl Claim {
                 .prefix(".headwater-")
                 .permissions(Permissions::from_mode(0o700))
                 .tempdir_in(parent)?;
+            inherit_owner(&File::open(new.path())?, parent)?;
             mark(new.path())?;
             fs::rename(new.path(), &path)?;
             new.disable_cleanup(true);
@@ -137,15 +138,20 @@ fn mark(directory: &Path) -> io::Result<()> {
     sync(directory)
 }
 
-/// Creates a private file. It never replaces one. Root gives it to the owner of the directory, as whom the server runs.
+/// Creates a private file. It never replaces one.
 fn create(directory: &Path, name: &str) -> io::Result<File> {
     let path = directory.join(name);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    inherit_owner(&file, directory).map(|()| file)
+}
+
+/// Root gives what it creates to the owner of the directory, as whom the server runs.
+fn inherit_owner(file: &File, directory: &Path) -> io::Result<()> {
     let owner = fs::metadata(directory)?;
     if owner.uid() != 0 && file.metadata()?.uid() == 0 {
-        fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+        fchown(file, Some(owner.uid()), Some(owner.gid()))?;
     }
-    Ok(file)
+    Ok(())
 }
 
 fn sync(path: &Path) -> io::Result<()> {

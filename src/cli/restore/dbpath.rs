@@ -180,10 +180,7 @@ impl BuildIndexes {
             .transpose()?
             .or(self.to_uri);
         let uri = super::ONE.with_password(uri.unwrap_or_default())?;
-        let (target, mut left_out) = (
-            Target::connect_to_inspect(&uri).await.map_err(server_failure)?,
-            Vec::new(),
-        );
+        let (target, mut left_out) = (Target::new(&uri, 1).await.map_err(server_failure)?, Vec::new());
         for directory in &self.directories {
             left_out.extend(build_pending(directory, &target).await?);
         }

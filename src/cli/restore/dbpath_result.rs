@@ -41,8 +41,9 @@ impl Done {
         directories.sort_by_key(|one| !one.replica_set.as_ref().is_some_and(|set| set.is_config));
         restore.documents_done = directories.iter().map(|one| one.documents).sum();
         restore.bytes_done = directories.iter().map(|one| one.bytes).sum();
-        let warnings = list_unwritten(&mut restore, &directories);
         let is_cluster = matches!(topology, Topology::Cluster(_));
+        let is_merged = !is_cluster && !restore.plan.members.is_empty();
+        let warnings = list_unwritten(&mut restore, &directories, is_merged);
         let mut start: Vec<Start> = directories.iter().flat_map(|one| starts(one, is_cluster)).collect();
         let at = match at {
             At::Snapshot(id) => format!("snapshot:{id}"),
@@ -118,7 +119,7 @@ impl Done {
 }
 
 /// Adds the indexes that were not written to the lists of a restore. Returns the warnings.
-fn list_unwritten(restore: &mut RestoreView, directories: &[Written]) -> Vec<String> {
+fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged: bool) -> Vec<String> {
     let (mut warnings, mut seen) = (BTreeSet::new(), BTreeSet::new());
     for index in directories.iter().flat_map(|one| &one.unwritten_indexes) {
         let name = printable(&format!("index {} of {}", index.name, index.namespace));
@@ -132,6 +133,11 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written]) -> Vec<Str
         // Each shard reports it.
         if seen.insert(line.clone()) {
             list.push(line);
+        }
+        if is_merged && (index.unique || index.built_by == Builder::Start) {
+            warnings.insert(format!(
+                "{name} was not checked for equal keys on different shards; if its build fails, restore with --to-uri"
+            ));
         }
         if index.unique {
             warnings.insert(format!(

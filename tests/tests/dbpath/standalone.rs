@@ -59,6 +59,12 @@ async fn every_kind_of_collection_survives_crashes_and_writes(release: &str) -> 
         .as_str()
         .context("a command")?
         .replace("localhost:27017", &mongod.address());
+    let at_source = build.replace(&mongod.address(), &case.source.member(0).address());
+    says(
+        &Headwater::end(pasted(&case.headwater, release, &at_source)?).await?,
+        5,
+        &["may be the source"],
+    )?;
     for _ in 0..2 {
         says(
             &Headwater::end(pasted(&case.headwater, release, &build)?).await?,

@@ -19,6 +19,8 @@ use crate::error::Result;
 use crate::report::Watch;
 
 const LENGTHS: usize = 4;
+/// Sorted entries are scattered in memory. So many are touched first, so that their misses of the cache overlap.
+const FETCHED_AT_ONCE: usize = 64;
 /// The bytes that are read or written at once.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -108,7 +110,11 @@ impl Entries {
 
     fn sorted(&mut self) -> impl Iterator<Item = Entry<'_>> {
         self.items.par_sort_unstable_by(|a, b| compare(&self.bytes, a, b));
-        self.items.iter().map(|item| Entry(&self.bytes[item.at..]))
+        let entry = |item: &Item| Entry(&self.bytes[item.at..]);
+        self.items.chunks(FETCHED_AT_ONCE).flat_map(move |some| {
+            std::hint::black_box(some.iter().map(|item| entry(item).size()).sum::<usize>());
+            some.iter().map(entry)
+        })
     }
 }
 

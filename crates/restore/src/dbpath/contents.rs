@@ -175,7 +175,14 @@ impl<'a> Contents<'a> {
     pub async fn add_settings(&mut self, source: &dyn Source, name: &Namespace) -> Result<(), SourceFault> {
         let members = self.seed.as_ref().map_or(1, |seed| seed.members.len());
         for row in rows(source, name).await? {
-            match unsatisfiable(&row, members) {
+            let mode = row
+                .get_document("defaultWriteConcern")
+                .and_then(|concern| concern.get_str("w"))
+                .ok();
+            let undefined = mode.filter(|mode| *mode != "majority").map(|mode| {
+                format!("the new members have no tags for w: {mode}; add them, and run setDefaultRWConcern")
+            });
+            match unsatisfiable(&row, members).or(undefined) {
                 Some(why) => self.left_out.push(format!("default read and write concern: {why}")),
                 None if INTERNAL.contains(&id_of(&row)) => {}
                 None => self.add_rows(name, [row])?,

@@ -1,6 +1,6 @@
 //! The steps after the documents: indexes, expiry, and the verification.
 
-use bson::{Bson, Document, doc};
+use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
 
@@ -14,15 +14,15 @@ use crate::source::{SourceFault, all_documents};
 use crate::timeseries;
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
-pub(super) async fn all_but_rejected(
+pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadFault>>>(
     of: &Namespace,
     indexes: Vec<Document>,
-    create: impl AsyncFn(&[Document]) -> Result<(), LoadFault>,
+    create: impl Fn(Vec<Document>) -> F,
     mut reject: impl FnMut(String, String),
 ) -> Result<(), LoadFault> {
     let mut waiting = vec![&indexes[..]];
     while let Some(some @ [first, others @ ..]) = waiting.pop() {
-        match create(some).await {
+        match create(some.to_vec()).await {
             Err(LoadFault::Definition { detail, .. }) if others.is_empty() => reject(index_of(first, of), detail),
             // A search by halves needs few scans of the documents.
             Err(LoadFault::Definition { .. }) => waiting.extend([&some[some.len() / 2..], &some[..some.len() / 2]]),
@@ -37,13 +37,12 @@ impl Load<'_> {
     pub(super) async fn indexes(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
         let is_wanted = |index: &&Document| !self.ledger.is_left_out(&index_of(index, &item.to));
         let indexes = making.indexes.iter().filter(is_wanted).cloned().collect();
-        let create = async |some: &[Document]| self.create_indexes(&item.to, &making.name.coll, some).await;
+        let create = |some| self.create_indexes(&item.to, &making.name.coll, some);
         all_but_rejected(&item.to, indexes, create, |what, why| self.ledger.leave_out(what, why)).await
     }
 
-    async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: &[Document]) -> Result<(), LoadFault> {
-        let specs: Vec<_> = indexes.iter().cloned().map(Bson::Document).collect();
-        let mut command = doc! { "createIndexes": coll, "indexes": specs, "writeConcern": majority() };
+    async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: Vec<Document>) -> Result<(), LoadFault> {
+        let mut command = doc! { "createIndexes": coll, "indexes": indexes, "writeConcern": majority() };
         if self.survey.about.in_a_set {
             // The default waits for every voting member with data, so one that is down would block the build.
             command.insert("commitQuorum", "majority");

@@ -1,6 +1,7 @@
 //! Builds the indexes that a data directory lacks, on a server that runs on it.
 
 use bson::doc;
+use headwater_dbpath::Definition;
 
 use super::create::making;
 use super::features::Features;
@@ -11,7 +12,8 @@ use crate::naming::Chosen;
 /// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `begins` hears the name of each
 /// collection. Returns what the server has rejected. A second call changes nothing.
 pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&str)) -> Result<Vec<String>, LoadFault> {
-    let features = Features::of(&target.about().await?);
+    let about = target.about().await?;
+    let features = Features::of(&about);
     // On the wrong server, `createIndexes` would create the collections.
     for item in &chosen.items {
         let name = item.to_data();
@@ -26,12 +28,18 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
             });
         }
     }
+    if !about.sharded && !runs_on_written_directory(target).await? {
+        return Err(LoadFault::Unfit {
+            target: target.shown().to_owned(),
+            why: "it runs on no restored directory, and may be the source; name the new server".to_owned(),
+        });
+    }
     let mut left_out = Vec::new();
     for item in &chosen.items {
         let (to, plan) = (&item.to, making(item, &item.to, features));
         left_out.extend(plan.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
         begins(&to.to_string());
-        let create = async |indexes: &[bson::Document]| {
+        let create = |indexes: Vec<bson::Document>| async move {
             let command = doc! { "createIndexes": &to.coll, "indexes": indexes, "writeConcern": majority() };
             let reply = target.try_run(&to.db, &command).await;
             reply
@@ -42,4 +50,22 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
         super::finish::all_but_rejected(to, plan.indexes, create, reject).await?;
     }
     Ok(left_out)
+}
+
+/// The source has the same UUIDs, except for the collections that were made for the directory.
+async fn runs_on_written_directory(target: &Target) -> Result<bool, LoadFault> {
+    let hello = target.run("admin", &doc! { "hello": 1 }).await?;
+    let sets = ["", hello.get_str("setName").unwrap_or_default()];
+    let made = sets.map(|set| {
+        Some(
+            Definition::generated("admin", "system.version", set.as_bytes())
+                .uuid
+                .to_string(),
+        )
+    });
+    Ok(target
+        .there("admin", &["system.version"])
+        .await?
+        .iter()
+        .all(|found| made.contains(&found.uuid)))
 }

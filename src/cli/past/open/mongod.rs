@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Outcome, file_fault};
+use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_dbpath::{Builder, Compressor, Options, servers_for};
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, RestoreView, Topology};
 use headwater_restore::dbpath::{Spool, create_reader, queries};
@@ -43,7 +43,7 @@ impl Open {
         let outcome = tokio::select! {
             biased;
             outcome = self.serve(&mut mongod, password, client, format) => outcome,
-            () = stop_or_hangup() => Ok(()),
+            () = stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted before the server was open")),
         };
         mongod.kill().await;
         outcome
@@ -88,9 +88,10 @@ impl Open {
         let left_out = left_out.iter().map(|line| format!("left out: {line}"));
         let warnings: Vec<String> = plan.behind.iter().map(ToString::to_string).chain(left_out).collect();
         let uri = self.uri(address, is_random.then_some(&password));
-        self.announce(source.deployment.as_str(), &uri, plan.at, &warnings, format)?;
         let reader = connect(&self.uri(address, Some(&password))).await?;
+        self.announce(source.deployment.as_str(), &uri, plan.at, &warnings, format)?;
         tokio::select! {
+            () = stop_or_hangup() => return Ok(()),
             failure = mongod.ended() => return Err(failure),
             idle = until_idle(&reader, Duration::from_millis(self.idle_timeout)) => idle?,
         }
