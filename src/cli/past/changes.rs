@@ -130,10 +130,10 @@ fn session(burst: &Burst) -> String {
 
 /// The commands for the burst that lost most: the last drop, else the largest deletion or update that is not steady traffic.
 fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
-    let losses = bursts
+    let mut losses = bursts
         .iter()
         .filter(|burst| matches!(burst.operation, Operation::Drop | Operation::Delete | Operation::Update));
-    let burst = losses.max_by_key(|burst| match burst.operation {
+    let burst = losses.clone().max_by_key(|burst| match burst.operation {
         Operation::Drop => (true, u64::MAX),
         _ => (burst.selection.is_some(), burst.count),
     })?;
@@ -145,7 +145,7 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
         Some(selection) => format!("headwater undo {name} {} --to-uri URI", options(selection)),
         None => "these changes cannot be told from other traffic; search again with --filter or --fields".to_owned(),
     };
-    let commands = [
+    let mut commands = vec![
         ("  look", format!("headwater query {name} {ns} --at {before}")),
         (
             "  compare",
@@ -157,6 +157,34 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
         ),
         ("  undo", undo),
     ];
+    // The oplog leaves out fields that had their new value already, so one statement can make several rows.
+    let is_sibling = |other: &&Burst| {
+        (&other.namespace, other.operation, &other.session) == (&burst.namespace, Operation::Update, &burst.session)
+            && !std::ptr::eq(*other, burst)
+            && Ts::from(other.before) <= last
+            && before <= Ts::from(other.last)
+    };
+    if burst.operation == Operation::Update && source.member.is_none() {
+        let siblings = bursts
+            .iter()
+            .filter(is_sibling)
+            .filter_map(|other| other.selection.as_ref());
+        commands.extend(siblings.map(|selection| {
+            (
+                "  maybe",
+                format!("headwater undo {name} {} --to-uri URI", options(selection)),
+            )
+        }));
+    }
+    let is_suspect =
+        |other: &&Burst| other.is_steady && other.session.as_deref() == Some("none") && other.count > burst.count;
+    if let Some(larger) = losses.find(is_suspect).filter(|_| burst.operation != Operation::Drop) {
+        let (count, name) = (larger.count, quoted(&larger.namespace));
+        let warning = format!(
+            "the {count} steady changes in {name} may be one long statement, and the real mistake; search a longer time to tell"
+        );
+        commands.push(("  warning", warning));
+    }
     Some(format!(
         "For the {} in {ns} after {before}:\n{}",
         operation_name(burst.operation),

@@ -206,7 +206,9 @@ impl Purpose for Rewinding<'_> {
                         .await?;
                 }
             }
-            Outcome::AlreadyRight | Outcome::Changed(()) | Outcome::HeldBack | Outcome::Busy => self.view.skipped += 1,
+            // These documents may be unchanged, so the user has to run the rewind again.
+            Outcome::HeldBack | Outcome::Busy => self.view.refused += 1,
+            Outcome::AlreadyRight | Outcome::Changed(()) => self.view.skipped += 1,
         }
         Ok(())
     }

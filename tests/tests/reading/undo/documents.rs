@@ -11,6 +11,7 @@ async fn a_mistake_is_taken_back_and_every_other_write_stays() -> Result<()> {
     let site = Site::of(&shop);
     conflicts_are_named_and_can_be_decided(&site, &env).await?;
     counters_are_corrected_once(&site).await?;
+    wider_selections_lose_nothing(&site).await?;
     a_transaction_is_taken_back_whole(&site).await?;
     writes_after_the_plan_are_merged(&site).await?;
     bad_requests_are_rejected(&site).await
@@ -86,6 +87,32 @@ async fn conflicts_are_named_and_can_be_decided(site: &Site<'_>, env: &TestEnvir
     );
     let wanted = "{_id:1,tier:'gold',logins:1} {_id:2,tier:'gold',logins:0} {_id:3,tier:'silver',logins:0} {_id:5,tier:'gold',logins:0}";
     site.has("club.members", wanted).await
+}
+
+async fn wider_selections_lose_nothing(site: &Site<'_>) -> Result<()> {
+    site.run("wide", "{insert: 'items', documents: [{_id: 1, n: 0}]}")
+        .await?;
+    let (since, add) = (
+        site.now().await?,
+        "{update: 'items', updates: [{q: {}, u: {$inc: {n: 5}}, multi: true}]}",
+    );
+    let first = site.mistake("wide", add).await?;
+    site.run("wide", add).await?;
+    let until = site.now().await?;
+    site.undo(&format!("{first} --counter n")).await?;
+    let both = site
+        .undo(&format!("--since {since} --until {until} --counter n"))
+        .await?;
+    assert_eq!(conflicts(&both), json!([["1", "changed_again"]]));
+    site.has("wide.items", "{_id:1,n:5}").await?;
+
+    // The selection has the creation and the drop, and not the insert between them.
+    let since = site.now().await?;
+    site.collection("wide.today").insert_one(doc! { "_id": 1 }).await?;
+    site.run("wide", "{drop: 'today'}").await?;
+    site.undo(&format!("--since {since} --until {} --session none", site.now().await?))
+        .await?;
+    site.has("wide.today", "{_id:1}").await
 }
 
 async fn counters_are_corrected_once(site: &Site<'_>) -> Result<()> {

@@ -105,6 +105,7 @@ impl CatalogPlan {
             },
             history,
             sharded: &survey.sharded,
+            with_kept_changes: &survey.with_kept_changes,
             start,
             end,
             at_end: end.names_by_uuid(),
@@ -127,6 +128,7 @@ struct Planner<'a> {
     plan: CatalogPlan,
     history: Vec<&'a (Event, bool)>,
     sharded: &'a BTreeSet<CollectionUuid>,
+    with_kept_changes: &'a BTreeSet<CollectionUuid>,
     start: &'a Dataset,
     end: &'a Dataset,
     /// The names at the end, and after the renames of this plan.
@@ -227,9 +229,9 @@ impl<'a> Planner<'a> {
                 self.names.insert(uuid, old);
             }
         }
-        // A collection that is gone, and whose creation is selected, needs nothing.
+        // A collection that is gone, and whose creation and documents are all selected, needs nothing.
         for event in self.selected(Operation::Create) {
-            if !self.names.contains_key(&event.collection) {
+            if !self.names.contains_key(&event.collection) && !self.with_kept_changes.contains(&event.collection) {
                 self.plan.fates.insert(event.collection, None);
             }
         }
@@ -377,6 +379,9 @@ impl<'a> Planner<'a> {
             let Some(Some(fate)) = self.plan.fates.get(&event.collection).cloned() else {
                 continue;
             };
+            if event.operation == Create && !self.names.contains_key(&event.collection) {
+                continue;
+            }
             let (name, indexes) = (&fate.name, redefined(event).map_or(&[][..], |it| &it.indexes));
             let Some(present) = self.present(event.collection)? else {
                 self.conflict(

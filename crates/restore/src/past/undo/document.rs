@@ -31,6 +31,7 @@ pub(super) struct Course<'a> {
     pub is_ambiguous: bool,
     /// The time of the first selected change, or of the last one that hit a sound document.
     pub selected_at: Option<Ts>,
+    last_selected: Ts,
     /// The number of selected changes.
     pub changes: u64,
     /// The selected transactions, each with its number of selected oplog entries.
@@ -57,6 +58,7 @@ impl<'a> Course<'a> {
             selected_at: None,
             changes: 0,
             transactions: BTreeMap::new(),
+            last_selected: Ts::ZERO,
             is_merged: false,
             is_replaced: false,
             repairs: BTreeSet::new(),
@@ -109,6 +111,7 @@ impl<'a> Course<'a> {
         if self.wanted == self.present {
             self.selected_at = Some(at);
         }
+        self.last_selected = at;
         self.skip(after);
     }
 
@@ -138,6 +141,10 @@ impl<'a> Course<'a> {
             is_repair: repair.is_some(),
             ..self.rules
         };
+        if after != self.wanted && run.is_some_and(|run| run.since < self.last_selected && selected_at <= run.until) {
+            // That run may have taken back a part of this selection, which must not count a second time.
+            rules.counters = &[];
+        }
         if after == self.wanted {
             if let Some(run) = repair {
                 self.repairs.insert(run.id);

@@ -60,6 +60,10 @@ pub struct Survey<'a> {
     pub(super) transactions: BTreeMap<(u128, i64), u64>,
     /// The collections that got a routing table.
     pub(super) sharded: BTreeSet<CollectionUuid>,
+    /// The collections with a change of a document that is not selected.
+    pub(super) with_kept_changes: BTreeSet<CollectionUuid>,
+    /// The earlier runs whose writes the options would select.
+    spared: BTreeSet<String>,
     selected: BTreeSet<Shape>,
     nearby: BTreeMap<Shape, u64>,
 }
@@ -75,6 +79,8 @@ impl<'a> Survey<'a> {
             definitions: Vec::new(),
             transactions: BTreeMap::new(),
             sharded: BTreeSet::new(),
+            with_kept_changes: BTreeSet::new(),
+            spared: BTreeSet::new(),
             selected: BTreeSet::new(),
             nearby: BTreeMap::new(),
         }
@@ -109,7 +115,12 @@ impl<'a> Survey<'a> {
         }
         // Otherwise the same command would take back its own first attempt.
         let is_spared = self.intent.run_of(event.origin).is_some() && !selector.names_session();
-        let is_candidate = is_chosen && is_in_time && !is_spared && selector.admits(&event);
+        let fits = is_chosen && is_in_time && selector.admits(&event);
+        let is_candidate = fits && !is_spared;
+        if fits && is_spared {
+            self.spared
+                .extend(self.intent.run_of(event.origin).map(|run| run.id.to_string()));
+        }
         if !is_spared && selector.written_by.is_empty() {
             self.notice(&event, is_candidate);
         }
@@ -123,6 +134,8 @@ impl<'a> Survey<'a> {
                 "the changes of definitions",
                 "narrow --ns",
             )?;
+        } else if !is_candidate {
+            self.with_kept_changes.insert(event.collection);
         }
         journal.add(event, member, is_candidate).await
     }
@@ -162,6 +175,9 @@ impl<'a> Survey<'a> {
             let (name, with) = (&shape.namespace, if shape.has_session { "with" } else { "without" });
             format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
         };
-        similar.into_iter().take(WARNINGS).map(warning).collect()
+        let spared = self.spared.iter().map(|id| {
+            format!("the writes of an earlier undo or rewind are not selected; --written-by {id} takes them back")
+        });
+        spared.chain(similar.into_iter().take(WARNINGS).map(warning)).collect()
     }
 }

@@ -123,7 +123,7 @@ impl Round<'_> {
             if attempt.is_err() {
                 session.abort().await;
             }
-            most = if attempt.is_ok() { most * 2 } else { count / 2 }.clamp(1, limits::WRITE_BATCH_DOCUMENTS);
+            most = if attempt.is_ok() { most * 2 } else { count.min(most) / 2 }.clamp(1, limits::WRITE_BATCH_DOCUMENTS);
             if let Err(Setback::Rejected(_, Some(number))) = &attempt {
                 let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
                 waiting = others.chain(waiting).collect();
