@@ -259,6 +259,16 @@ impl Directories {
                 _ => {}
             }
         }
+        // A leader without the master key of a removed deployment keeps its old part, which does not show the removal. Its
+        // successor then goes by its directory, so that the two are not merged.
+        for piece in pieces {
+            if let CatalogEntry::Deployment { name, .. } = piece
+                && !all.trashed.contains_key(name)
+                && !all.names.contains_key(name)
+            {
+                all.names.retain(|_, wanted| wanted != name);
+            }
+        }
         all
     }
 
