@@ -49,7 +49,7 @@ struct Flags {
     #[arg(long, group = "story")]
     drill: bool,
     /// Remove the deployment, set the clocks forward, and take it back from the trash
-    #[arg(long)]
+    #[arg(long, group = "story")]
     trash: bool,
     /// The source differs from its oplog
     #[arg(long, group = "story")]
@@ -60,6 +60,9 @@ struct Flags {
     /// Every upload of a pack fails after minutes
     #[arg(long, group = "story")]
     uploads: bool,
+    /// The agents die between the begin of the oplog and that of the initial sync
+    #[arg(long, group = "story")]
+    half_begun: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -105,6 +108,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.diverge, Drill::Divergence),
         (flags.trash, Drill::Trash),
         (flags.store, Drill::Store),
+        (flags.half_begun, Drill::HalfBegun),
         (flags.uploads, Drill::Uploads),
     ];
     Arguments {
@@ -136,6 +140,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Trash) => " --trash",
         Some(Drill::Store) => " --store",
+        Some(Drill::HalfBegun) => " --half-begun",
         Some(Drill::Uploads) => " --uploads",
         None => "",
     };

@@ -48,6 +48,8 @@ pub enum Drill {
     Store,
     /// See [`store_drill::fail_slowly`].
     Uploads,
+    /// See [`store_drill::begin_by_half`].
+    HalfBegun,
     /// See [`trash::drill`].
     Trash,
 }
@@ -148,7 +150,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     match options.drill {
         Some(Drill::Ransom) => drill::adapt(&mut draw),
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
-        Some(Drill::Store | Drill::Uploads) => store_drill::adapt(&mut draw),
+        Some(Drill::Store | Drill::Uploads | Drill::HalfBegun) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
         None => {}
     }
@@ -169,6 +171,10 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         }
         Some(Drill::Uploads) => {
             let failed = store_drill::fail_slowly(&world).await.err();
+            world.parts.oracle.violation().or(failed)
+        }
+        Some(Drill::HalfBegun) => {
+            let failed = store_drill::begin_by_half(&world).await.err();
             world.parts.oracle.violation().or(failed)
         }
         Some(Drill::Trash) => {

@@ -60,6 +60,7 @@ struct StoreFaults {
     /// Since when no call ends, in the time of the simulation.
     hangs_since_ms: Option<u64>,
     loses_packs: bool,
+    rejects_sync_begin: bool,
     /// Whether the fsync of the next oplog slice fails.
     fails_fsync: bool,
     /// The processes whose fsync has failed. They can write no more.
@@ -113,6 +114,7 @@ impl Store {
                 full: false,
                 hangs_since_ms: None,
                 loses_packs: false,
+                rejects_sync_begin: false,
                 fails_fsync: false,
                 failed_processes: BTreeSet::new(),
                 not_durable: BTreeSet::new(),
@@ -161,6 +163,11 @@ impl Store {
             "store: takes packs"
         });
         self.lock().loses_packs = loses;
+    }
+
+    /// While this is set, the first object of an initial sync cannot be written.
+    pub fn set_rejecting_sync_begin(&self, rejects: bool) {
+        self.lock().rejects_sync_begin = rejects;
     }
 
     /// Since when the store hangs, in the time of the simulation.
@@ -348,6 +355,9 @@ impl FaultyStore {
         if matches!(call, Call::Put(bytes, _) if bytes.starts_with(b"HWPACK")) && self.store.lock().loses_packs {
             wait(120_000).await;
             return Err(StoreError::unavailable(key, "the upload timed out"));
+        }
+        if writes && key.ends_with("/begin") && key.contains("sync") && self.store.lock().rejects_sync_begin {
+            return Err(StoreError::unavailable(key, "it is busy"));
         }
         if writes && self.store.lock().failed_processes.contains(&self.process) {
             return Err(not_durable(key));

@@ -120,6 +120,24 @@ pub async fn fail_slowly(world: &Rc<World>) -> Result<(), Violation> {
     until_shown(world, BackupState::Protected, "", RECOVERS_WITHIN).await
 }
 
+/// Another drill: the agents die after the oplog was begun and before the initial sync is. Random faults rarely hit that moment.
+pub async fn begin_by_half(world: &Rc<World>) -> Result<(), Violation> {
+    let store = world.parts.oracle.store();
+    store.set_rejecting_sync_begin(true);
+    let interrupt = async {
+        sleep(SHOWS_WITHIN).await;
+        world.agents.iter().for_each(|agent| agent.borrow_mut().kill());
+        // Their last requests fail meanwhile.
+        sleep(Duration::from_secs(10)).await;
+        store.set_rejecting_sync_begin(false);
+        world
+            .agents
+            .iter()
+            .for_each(|agent| agent.borrow_mut().boot(&world.parts));
+    };
+    futures::future::join(protect(world), interrupt).await.0
+}
+
 /// Waits until the status has this state, with an open alert that has this text unless all is well.
 async fn until_shown(world: &World, state: BackupState, text: &str, within: Duration) -> Result<(), Violation> {
     let (began, mut last) = (Instant::now(), None);

@@ -62,7 +62,9 @@ fn none_failed(outcomes: &[Outcome]) {
 
 #[test]
 fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
-    let outcomes = all(EVERY_CHANGE, SWARM);
+    let mut outcomes = all(EVERY_CHANGE, SWARM);
+    let drill = Some(Drill::HalfBegun);
+    outcomes.extend(all(0..2, Options { drill, ..SWARM }));
     none_failed(&outcomes);
     let mut marks: BTreeMap<&str, u64> = BTreeMap::new();
     for outcome in &outcomes {
