@@ -30,7 +30,11 @@ const INDEXES: &str = r#"{
     collated: [{key: {a: 1}}],
 }"#;
 
-fn documents(collection: &str, count: usize, values: &mut Values) -> Vec<Document> {
+/// Documents with nests in each collection. A server rejects many of them, which takes far longer than an insert.
+const NESTS: usize = 1500;
+
+/// `flat` further documents have two values that are no nests.
+fn documents(collection: &str, flat: usize, values: &mut Values) -> Vec<Document> {
     // These need more than 127 bytes of type bits, and a long cell.
     let long = [Bson::from(doc! { "many": vec![1.0; 600] }), "x".repeat(40_000).into()];
     let fixed = match collection {
@@ -50,7 +54,10 @@ fn documents(collection: &str, count: usize, values: &mut Values) -> Vec<Documen
         _ => Vec::new(),
     };
     let mut all: Vec<Document> = fixed.into_iter().map(|a| doc! { "a": a }).collect();
-    all.extend((0..count).map(|n| values.object(if collection == "nested" { 4 } else { n % 3 })));
+    if collection == "plain" {
+        all.extend((0..flat).map(|_| doc! { "a": values.scalar(), "b": values.scalar() }));
+    }
+    all.extend((0..NESTS).map(|n| values.object(if collection == "nested" { 4 } else { n % 3 })));
     for (n, document) in (0..).zip(&mut all) {
         document.insert(
             "_id",
@@ -65,8 +72,8 @@ fn documents(collection: &str, count: usize, values: &mut Values) -> Vec<Documen
 }
 
 /// The record ids of the source are those of the directory, since it gets its documents in the order of `_id`.
-async fn compare(release: &str, count: usize) -> Result<usize> {
-    let (mut case, mut values) = (Case::on(release).await?, Values::new(count as u64)?);
+async fn compare(release: &str, flat: usize) -> Result<usize> {
+    let (mut case, mut values) = (Case::on(release).await?, Values::new((NESTS + flat) as u64)?);
     let mut later = Vec::new();
     for (name, indexes) in Document::try_from(headwater_query::parse_document(INDEXES)?)? {
         let indexes = indexes
@@ -91,7 +98,7 @@ async fn compare(release: &str, count: usize) -> Result<usize> {
         case.run("sieve", create.clone()).await?;
         case.run("sieve", index.clone()).await?;
         let [sieve, keys] = ["sieve", "keys"].map(|db| case.source.client().database(db));
-        let generated = documents(&name, count, &mut values);
+        let generated = documents(&name, flat, &mut values);
         for some in generated.chunks(1000) {
             // Its errors may quote keys that are not UTF-8.
             _ = sieve
@@ -131,7 +138,7 @@ async fn compare(release: &str, count: usize) -> Result<usize> {
 }
 
 async fn indexes_equal_those_of_the_server(release: &str) -> Result<()> {
-    ensure!(compare(release, 1500).await? > 100_000);
+    ensure!(compare(release, 0).await? > 100_000);
     Ok(())
 }
 on_every_release!(indexes_equal_those_of_the_server);
@@ -139,8 +146,8 @@ on_every_release!(indexes_equal_those_of_the_server);
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
 async fn a_million_keys_equal_those_of_each_server() -> Result<()> {
-    for (release, count) in [("7.0", 70_001), ("8.0", 70_002), ("8.3", 70_003)] {
-        ensure!(compare(release, count).await? > 1_000_000);
+    for (release, flat) in [("7.0", 102_001), ("8.0", 102_002), ("8.3", 102_003)] {
+        ensure!(compare(release, flat).await? > 1_000_000);
     }
     Ok(())
 }
