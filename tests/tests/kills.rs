@@ -8,9 +8,11 @@ use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
 use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::filler_data::{self, Churn};
-use headwater_tests::verification::{comes_back, compare, instants_come_back, restored, until_complete, until_stored};
+use headwater_tests::verification::{
+    comes_back, compare, equals_past, instants_come_back, restored, until_complete, until_stored,
+};
 use headwater_tests::{
-    Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, SlowLink, TestEnvironment, Workload, WorkloadSpec, replay,
+    Headwater, LogWatch, ReplicaSet, ReplicaSetSpec, SlowLink, TestEnvironment, Workload, WorkloadSpec,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -282,8 +284,7 @@ async fn routine_operation_survives_kills_in_tail_flush_compaction_and_snapshot(
     comes_back(&env, &stage.headwater, &source).await?;
     let middle = middle.context("no instant in the middle")?;
     let target = restored(&env, &stage.headwater, &middle.to_string()).await?;
-    let model = replay::to(&env, &source, middle).await?;
-    compare(model.client(), target.client(), "the middle").await?;
+    equals_past(&env, &source, middle, target.client()).await?;
     instants_come_back(&env, &stage.headwater, &source, &mut stage.random, 2).await
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
 use headwater_tests::verification::{self, compare, restored, set_of, until_complete, until_stored};
 use headwater_tests::{
-    Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, replay, until,
+    Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, until,
 };
 use serde_json::Value;
 
@@ -68,8 +68,7 @@ async fn equals_the_source(
     at: Ts,
 ) -> Result<()> {
     let target = restored(env, from, instant).await?;
-    let model = replay::to(env, source, at).await?;
-    compare(model.client(), target.client(), instant).await
+    verification::equals_past(env, source, at, target.client()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
