@@ -7,9 +7,14 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use mongodb::Client;
+use mongodb::error::ErrorKind;
 
 use crate::ports::free_port;
 use crate::process::Process;
+use crate::until;
+
+/// Right after a restart, a server cannot verify the signed cluster time that its client has from before.
+const KEY_NOT_FOUND: i32 = 211;
 
 /// The options of a mongod.
 #[derive(Clone, Debug)]
@@ -139,8 +144,15 @@ impl Mongod {
         process.until_it_listens(self.port, &log).await?;
         // The client has no certificate.
         if !self.spec.arguments.iter().any(|argument| argument == "requireTLS") {
-            let pong = self.client.database("admin").run_command(doc! { "ping": 1 }).await;
-            pong.context("mongod does not answer")?;
+            until("mongod to load the keys of cluster times", || async {
+                match self.client.database("admin").run_command(doc! { "ping": 1 }).await {
+                    Err(e) if matches!(&*e.kind, ErrorKind::Command(failed) if failed.code == KEY_NOT_FOUND) => {
+                        Ok(None)
+                    }
+                    pong => pong.map(Some).context("mongod does not answer"),
+                }
+            })
+            .await?;
         }
         Ok(())
     }
