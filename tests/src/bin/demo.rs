@@ -161,7 +161,8 @@ async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, 
         let (_, advised) = found
             .split_once("headwater undo ")
             .context("the mistake was not found")?;
-        run(&format!("undo {} --yes", advised.trim_end().replace("URI", uri))).await?;
+        let advised = advised.lines().next().unwrap_or_default();
+        run(&format!("undo {} --yes", advised.replace("URI", uri))).await?;
         is_over.set(true);
         anyhow::Ok(())
     };

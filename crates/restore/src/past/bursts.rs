@@ -30,6 +30,8 @@ use super::{check_memory, json};
 pub(super) const PAUSE_SECONDS: u32 = 5;
 /// Traffic is steady if it has changes in so many seconds; fewer give no usual rate.
 const STEADY_SECONDS: usize = 30;
+/// Changes without a session are steady only if they last so long. In a young backup, one slow statement fills most of the search.
+const STATEMENT_SECONDS: u32 = 300;
 /// A peak has this many times the median rate, which ordinary fluctuation does not reach.
 const PEAK_FACTOR: u64 = 10;
 /// The sets of paths that get bursts of their own in one collection; more would fill the table.
@@ -293,7 +295,8 @@ impl Bursts {
         for (kind, seconds) in &self.seconds {
             let seconds: Vec<Span> = seconds.values().copied().collect();
             // One statement has no session and can run for minutes, so that is traffic only if it fills much of the search.
-            let spans = grouped(&seconds, if kind.has_session { 0 } else { searched / 2 });
+            let statement = (searched / 2).max(STATEMENT_SECONDS);
+            let spans = grouped(&seconds, if kind.has_session { 0 } else { statement });
             all.extend(spans.into_iter().map(|(span, is_steady)| span.burst(kind, is_steady)));
         }
         for burst in &mut all {
