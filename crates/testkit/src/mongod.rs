@@ -227,6 +227,21 @@ impl Mongod {
     }
 }
 
+impl Drop for Mongod {
+    /// A test only sees refused connections when its server has crashed, and the log is removed with the test's directory.
+    fn drop(&mut self) {
+        if let Some(Ok(Some(status))) = self.process.as_mut().map(Process::ended)
+            && !status.success()
+        {
+            let log = fs::read_to_string(self.log()).unwrap_or_default();
+            eprintln!("the mongod on port {} ended by itself with {status}", self.port);
+            for line in log.lines().filter(|line| line.contains(r#""s":"F""#)) {
+                eprintln!("{line:.600}");
+            }
+        }
+    }
+}
+
 fn uri(port: u16) -> String {
     format!("mongodb://127.0.0.1:{port}/?directConnection=true&serverSelectionTimeoutMS=60000")
 }

@@ -9,6 +9,9 @@ use super::documents::{CAPPED, CLUSTERED};
 use super::series::{SERIES, create_series};
 use super::{Kind, Writer};
 
+/// The only name of a wildcard index. It never gets an expiry: MongoDB 8.0.23 aborts on that `collMod`, with assertion 28782.
+const WILDCARD: &str = "index 4";
+
 /// Creates the clustered collection.
 pub fn create_clustered() -> Document {
     doc! { "create": CLUSTERED, "clusteredIndex": { "key": { "_id": 1 }, "unique": true, "name": "by key" } }
@@ -115,7 +118,7 @@ impl Writer {
             1 => doc! { "key": { "count": 1 }, "sparse": true },
             2 => doc! { "key": { "a": 1 }, "partialFilterExpression": { "a": { "$gt": 3 } } },
             3 => doc! { "key": { "s": "hashed" } },
-            4 => doc! { "key": { "$**": 1 } },
+            4 => doc! { "key": { "$**": 1 }, "name": WILDCARD },
             5 => doc! { "key": { "s": 1 }, "collation": { "locale": "de", "strength": 1 } },
             // Far in the future, so that nothing expires while a test runs.
             _ => doc! { "key": { "when": 1 }, "expireAfterSeconds": 1_000_000_000 },
@@ -148,10 +151,10 @@ impl Writer {
             1 => command.insert("validator", doc! {}),
             2 => command.insert("validationLevel", "moderate"),
             3 => command.insert("index", doc! { "name": self.index_name(), "hidden": self.chance(0.5) }),
-            _ => command.insert(
-                "index",
-                doc! { "name": self.index_name(), "expireAfterSeconds": 1_000_000_001 },
-            ),
+            _ => {
+                let name = self.index_name().replace(WILDCARD, "index 0");
+                command.insert("index", doc! { "name": name, "expireAfterSeconds": 1_000_000_001 })
+            }
         };
         command
     }
