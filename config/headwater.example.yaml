@@ -26,6 +26,7 @@ store:
   syncUri: ""                         # where sync slices are stored; empty for store.uri
   deletionDelay: ""                   # time for which a deletion can be taken back, the same for all nodes; empty leaves it as it is, 7d in a new cluster
   extendLocks: "off"                  # on: extend the object locks of all backups by the default retention of the S3 bucket; the same for all nodes
+  copies: []                          # second copies of all backups, a list such as [{name: vault, uri: s3://vault/prod}]; the same for all nodes
 
 encryption:
   masterKeyFile: ""                   # file with master keys, the current one first; empty for none

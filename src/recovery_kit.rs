@@ -2,7 +2,8 @@
 
 use std::path::{PathBuf, absolute};
 
-use headwater_config::keys::{STORE_OPLOG_URI, STORE_SYNC_URI, STORE_URI};
+use headwater_config::copies::written_copies;
+use headwater_config::keys::{STORE_COPIES, STORE_OPLOG_URI, STORE_SYNC_URI, STORE_URI};
 use headwater_config::settings::text_of;
 use headwater_config::{MasterKeySource, Settings, SettingsError, Sources};
 use headwater_model::StoreUri;
@@ -16,6 +17,8 @@ pub const SETTINGS: &str = "recovery.yaml";
 pub struct Kit {
     /// The text of [`SETTINGS`]. It names the copies by paths relative to the kit.
     pub settings: String,
+    /// The name and the text of a settings file for each second copy.
+    pub second_settings: Vec<(String, String)>,
     /// The files to copy, each with its name in the kit.
     pub copies: Vec<(String, PathBuf)>,
     /// What a recovery needs beyond the kit, for people.
@@ -28,6 +31,7 @@ impl Kit {
         let settings = Settings::resolve(sources)?;
         let mut kit = Kit {
             settings: "store:\n".to_owned(),
+            second_settings: Vec::new(),
             copies: Vec::new(),
             not_included: Vec::new(),
         };
@@ -43,6 +47,7 @@ impl Kit {
                 kit.set(name, &uri);
             }
         }
+        let encryption_from = kit.settings.len();
         kit.settings.push_str("encryption:\n");
         kit.set("byDefault", if settings.encrypt { "on" } else { "off" });
         match settings.master_keys {
@@ -57,6 +62,16 @@ impl Kit {
                     .push("the master keys: keep the program of masterKeyCommand, and its access to them".to_owned());
             }
             None => {}
+        }
+        // The settings are valid, so their list can be read.
+        for (copy, written) in settings
+            .copies
+            .iter()
+            .zip(written_copies(&text_of(sources, STORE_COPIES)?).unwrap_or_default())
+        {
+            let uri = kit.add_store(&format!("copy-{}", copy.name), &copy.uri, &written.uri);
+            let text = format!("store:\n  uri: {}\n{}", json!(uri), &kit.settings[encryption_from..]);
+            kit.second_settings.push((format!("recovery-{}.yaml", copy.name), text));
         }
         kit.not_included
             .push("the passwords of the sources: restores need none, continuing a backup does".to_owned());
@@ -103,6 +118,10 @@ impl Kit {
 
     /// The instructions that are saved with the kit.
     pub fn instructions(&self) -> String {
+        let second = self
+            .second_settings
+            .iter()
+            .map(|(file, _)| format!("If the store is lost too, {file} takes the place of {SETTINGS}.\n\n"));
         format!(
             "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe, apart from the store.\n\n\
              Run these commands in this folder. A drill, which changes nothing:\n\n  \
@@ -112,8 +131,9 @@ impl Kit {
              headwater daemon --config {SETTINGS} --dir node &\n  \
              headwater timeline --key-file node/admin.key\n  \
              headwater restore NAME --at latest --to-uri mongodb://HOST --key-file node/admin.key\n\n\
-             Not in this kit:\n- {missing}\n",
+             {second}Not in this kit:\n- {missing}\n",
             version = env!("CARGO_PKG_VERSION"),
+            second = second.collect::<String>(),
             missing = self.not_included.join("\n- "),
         )
     }

@@ -1,5 +1,6 @@
 //! The commands that change the control state.
 
+mod copies;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ pub use crate::records::restores::{PinnedImage, RestoreProgress};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
+pub use copies::CopyCommand;
 pub use trash::TrashCommand;
 
 /// A change of the control state.
@@ -617,6 +619,8 @@ pub enum Command {
     Trash(TrashCommand),
     /// Replaces what is known of the object locks of the stores.
     RecordLocks(Vec<StoreLocks>),
+    /// Changes what is known of the second copies.
+    Copy(CopyCommand),
 }
 
 impl Command {
@@ -632,7 +636,7 @@ impl Command {
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }
-            Command::RecordMembers { .. } | Command::SetHeadStop { .. } => Level::THIRD,
+            Command::RecordMembers { .. } | Command::SetHeadStop { .. } | Command::Copy(_) => Level::THIRD,
             _ => Level::SECOND,
         }
     }

@@ -77,7 +77,8 @@ pub mod balancer {
 
 /// The part of the control state that is copied to the store for a recovery.
 pub mod catalog {
-    pub use crate::apply::catalog::placeholder_deployment;
+    pub use crate::apply::catalog::{add_pieces, placeholder_deployment};
+    pub use crate::apply::deployments::forget;
     pub use crate::queries::catalog::*;
     pub use crate::records::catalog::*;
 }
@@ -87,6 +88,12 @@ pub mod checkpoints {
     pub use crate::plan::checkpoints::*;
     pub use crate::queries::checkpoints::*;
     pub use crate::records::checkpoints::*;
+}
+
+/// Second copies of all backups, in other stores.
+pub mod copies {
+    pub use crate::command::CopyCommand;
+    pub use crate::records::copies::*;
 }
 
 /// Holds: what retention keeps until a user releases it.

@@ -13,6 +13,7 @@ use crate::persistent_map::PersistentMap;
 use crate::records::alerts::Alert;
 use crate::records::audit::AuditEntry;
 use crate::records::checkpoints::Checkpoints;
+use crate::records::copies::StoreCopy;
 use crate::records::deployments::Deployment;
 use crate::records::grooms::Grooming;
 use crate::records::holds::Holds;
@@ -95,6 +96,9 @@ pub struct State {
     /// The stores whose object locks are extended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locks: Vec<StoreLocks>,
+    /// The second copies, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, StoreCopy>,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

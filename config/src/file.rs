@@ -6,7 +6,8 @@ use std::fmt;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
-use crate::keys::{ALERTS_EMAIL, CLUSTER_JOIN, KEYS, Key};
+use crate::copies::WrittenCopy;
+use crate::keys::{ALERTS_EMAIL, CLUSTER_JOIN, KEYS, Key, STORE_COPIES};
 use crate::settings::SettingsError;
 use crate::suggest::nearest;
 
@@ -155,6 +156,10 @@ impl<'de> Visitor<'de> for Section<'_> {
                     true => entries
                         .next_value::<Option<Spanned<Several>>>()?
                         .map(|found| written(found.value.0, found.referenced.line())),
+                    // JSON is YAML, so the list becomes a text like that of its variable.
+                    false if path == STORE_COPIES.path => entries
+                        .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()?
+                        .map(|found| written(serde_json::json!(found.value).to_string(), found.referenced.line())),
                     false => entries
                         .next_value::<Option<Spanned<String>>>()?
                         .map(|found| written(found.value, found.referenced.line())),

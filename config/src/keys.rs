@@ -118,6 +118,11 @@ pub const STORE_EXTEND_LOCKS: Key = Key {
     path: "store.extendLocks",
     meaning: "on: extend the object locks of all backups by the default retention of the S3 bucket; the same for all nodes",
 };
+/// The second copies.
+pub const STORE_COPIES: Key = Key {
+    path: "store.copies",
+    meaning: "second copies of all backups, a list such as [{name: vault, uri: s3://vault/prod}]; the same for all nodes",
+};
 /// How often snapshots are taken.
 pub const SNAPSHOTS_INTERVAL: Key = Key {
     path: "snapshots.interval",
@@ -260,7 +265,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 42] = [
+pub const KEYS: [Key; 43] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -275,6 +280,7 @@ pub const KEYS: [Key; 42] = [
     STORE_SYNC_URI,
     STORE_DELETION_DELAY,
     STORE_EXTEND_LOCKS,
+    STORE_COPIES,
     ENCRYPTION_MASTER_KEY_FILE,
     ENCRYPTION_MASTER_KEY_COMMAND,
     ENCRYPTION_MASTER_KEY,

@@ -8,9 +8,11 @@
 //! - [`file`](mod@file): parses a settings file into values with line numbers.
 //! - [`quantity`]: durations and byte counts as people write them.
 //! - [`channels`]: the settings of channels that notify people of alerts.
+//! - [`copies`]: the list of second copies.
 //! - [`settings`]: the result, and how it is combined and checked.
 
 pub mod channels;
+pub mod copies;
 pub mod file;
 pub mod keys;
 pub mod quantity;

@@ -86,6 +86,37 @@ pub fn duration_text(mut ms: u64) -> String {
     out
 }
 
+/// Parses a number of units, or a time such as `2d`.
+fn units(text: &str, unit: &str, unit_ms: u64) -> Result<u32, String> {
+    if let Ok(count) = text.trim().parse() {
+        return Ok(count);
+    }
+    let ms = milliseconds(text).map_err(|e| e.to_string())?;
+    let count = u32::try_from(ms / unit_ms).ok().filter(|_| ms % unit_ms == 0);
+    count.ok_or_else(|| format!("{text} is not a whole number of {unit}"))
+}
+
+/// Parses a whole number of hours.
+pub fn hours(text: &str) -> Result<u32, String> {
+    units(text, "hours", 3_600_000)
+}
+
+/// Parses a whole number of days.
+pub fn days(text: &str) -> Result<u32, String> {
+    units(text, "days", 86_400_000)
+}
+
+/// Parses a whole number of weeks.
+pub fn weeks(text: &str) -> Result<u32, String> {
+    units(text, "weeks", 7 * 86_400_000)
+}
+
+/// Parses a number of months. A month has no fixed length, so other times cannot have this unit.
+pub fn months(text: &str) -> Result<u32, String> {
+    let count = text.trim().strip_suffix("mo").unwrap_or(text).trim().parse();
+    count.map_err(|_| format!("{text:?} is not a number of months, such as 13 or 13mo"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

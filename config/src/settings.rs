@@ -8,6 +8,7 @@ use headwater_model::limits::{self, MIB};
 use headwater_model::{MasterKeyId, StoreUri, written};
 
 use crate::channels::{self, Channels};
+use crate::copies::{CopySettings, copies};
 use crate::file::{self, FileValue};
 use crate::keys::{self, Key};
 use crate::quantity::{bytes, milliseconds};
@@ -51,6 +52,8 @@ pub struct Settings {
     pub deletion_delay_seconds: Option<u64>,
     /// Whether the object locks in the stores of blocks and oplog are extended.
     pub extend_locks: bool,
+    /// The second copies.
+    pub copies: Vec<CopySettings>,
     /// Where master keys come from; `None` if there are none.
     pub master_keys: Option<MasterKeySource>,
     /// Whether a new deployment is encrypted if the command that adds it does not say so.
@@ -201,6 +204,7 @@ impl Settings {
                 text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
             })?,
             extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
+            copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,
             master_keys: master_keys(&lookup)?,
             encrypt: lookup.get(keys::ENCRYPTION_BY_DEFAULT, false, on_or_off)?,
             snapshot_interval_seconds: lookup.get(
@@ -371,7 +375,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("{text:?} is not an address with a port; write for example {DEFAULT_LISTEN}"))
 }
 
-fn time_between(text: &str, least: &str, most: &str) -> Result<u64, String> {
+pub(crate) fn time_between(text: &str, least: &str, most: &str) -> Result<u64, String> {
     let read = |text| milliseconds(text).map_err(|e| e.to_string());
     let (value, from, to) = (read(text)?, read(least)?, read(most)?);
     if (from..=to).contains(&value) {
@@ -385,7 +389,7 @@ fn seconds(lookup: &Lookup<'_>, key: Key, default: u64, least: &str) -> Result<u
     lookup.get(key, default, |text| Ok(time_between(text, least, "52w")? / 1000))
 }
 
-fn on_or_off(text: &str) -> Result<bool, String> {
+pub(crate) fn on_or_off(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "yes" => Ok(true),
         "off" | "false" | "no" => Ok(false),

@@ -11,7 +11,7 @@ import { eventually } from "./environment/servers";
 import { startShop } from "./environment/shop";
 import { NARROW, type User } from "./environment/user";
 
-const shop = await startShop();
+const shop = await startShop({ HEADWATER_STORE_COPIES: "[{name: vault, uri: 'file:vault'}]" });
 const { servers, source } = shop;
 after(shop.stop);
 await shop.add("shop");
@@ -24,6 +24,12 @@ async function downloaded(user: User, button: string) {
   const [download] = await Promise.all([user.page.waitForEvent("download"), user.press(button)]);
   return readFileSync(await download.path());
 }
+
+asAdmin("the stores show how far a second copy reaches", async (user) => {
+  await user.open("stores");
+  await user.sees("Second copy vault");
+  await user.page.getByRole("row", { name: /shop\/rs0/ }).locator("time").waitFor();
+});
 
 asAdmin("an hour without input signs out", async (user) => {
   await user.page.clock.install();

@@ -102,7 +102,7 @@ impl Run {
             ],
             log_entries: Some(self.tuning.images),
         };
-        let daemon = headwater_api::start(env, &settings, options, |tuning| self.tuned(tuning)).await;
+        let daemon = headwater_api::start(env, &settings, options, |tuning| self.tuned(tuning, life)).await;
         let daemon = daemon.map_err(|error| error.to_string())?;
         if let Some(key) = self.rotten.as_ref().filter(|_| life.is_alive()) {
             let daemon = self.name;
@@ -161,8 +161,14 @@ impl Run {
     }
 
     /// Small budgets and short intervals, so that a few minutes have every kind of work.
-    fn tuned(&self, tuning: Tuning) -> Tuning {
+    fn tuned(&self, tuning: Tuning, life: &KillSwitch) -> Tuning {
+        let copy = self
+            .parts
+            .copy
+            .iter()
+            .map(|store| store.door(life.clone(), self.process));
         Tuning {
+            copies: copy.map(|store| crate::copy::target(&self.parts.draw, store)).collect(),
             memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
                 true => 1 << 40,
                 false => self.tuning.memtable_bytes,

@@ -23,6 +23,7 @@ pub mod agent;
 pub mod bit_rot;
 pub mod chaos;
 pub mod cluster_restores;
+pub mod copy;
 pub mod daemon;
 pub mod disk;
 pub mod divergence;

@@ -51,6 +51,9 @@ struct Flags {
     /// Remove the deployment, set the clocks forward, and take it back from the trash
     #[arg(long, group = "story")]
     trash: bool,
+    /// Add a second copy that fails and lags, and restore from it
+    #[arg(long, group = "story")]
+    copy: bool,
     /// The source differs from its oplog
     #[arg(long, group = "story")]
     diverge: bool,
@@ -107,6 +110,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.drill, Drill::Ransom),
         (flags.diverge, Drill::Divergence),
         (flags.trash, Drill::Trash),
+        (flags.copy, Drill::Copy),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),
         (flags.uploads, Drill::Uploads),
@@ -139,6 +143,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Ransom) => " --drill",
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Trash) => " --trash",
+        Some(Drill::Copy) => " --copy",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
         Some(Drill::Uploads) => " --uploads",

@@ -12,6 +12,7 @@ use crate::names::deployment;
 use crate::network::Network;
 use crate::oracle::Oracle;
 use crate::scenario::Draw;
+use crate::store::Store;
 
 /// What all parts of a world share. Cheap to clone.
 #[derive(Clone)]
@@ -22,6 +23,8 @@ pub struct Parts {
     pub network: Network,
     /// The oracles, which know the store and the source.
     pub oracle: Oracle,
+    /// The store of the second copy.
+    pub copy: Option<Store>,
     /// Whether disks still fail.
     pub health: Health,
 }

@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    bit_rot, chaos, cluster_restores, divergence, drill, entropy, members, mutants_active, store_drill, time, trace,
-    trash, user_actions,
+    bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, store_drill, time,
+    trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -52,6 +52,8 @@ pub enum Drill {
     HalfBegun,
     /// See [`trash::drill`].
     Trash,
+    /// See [`copy`].
+    Copy,
 }
 
 /// The result of a run.
@@ -152,6 +154,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
         Some(Drill::Store | Drill::Uploads | Drill::HalfBegun) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
+        Some(Drill::Copy) => copy::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -159,35 +162,28 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     }
     trace::line(&format!("{draw:?}"));
     let world = Rc::new(World::begin(draw));
-    let violation = match options.drill {
-        Some(Drill::Ransom) => drill::ransom(&world).await,
-        Some(Drill::Divergence) => {
-            let failed = divergence::drill(&world).await.err();
-            world.parts.oracle.violation().or(failed)
-        }
-        Some(Drill::Store) => {
-            let failed = store_drill::drill(&world).await.err();
-            world.parts.oracle.violation().or(failed)
-        }
-        Some(Drill::Uploads) => {
-            let failed = store_drill::fail_slowly(&world).await.err();
-            world.parts.oracle.violation().or(failed)
-        }
-        Some(Drill::HalfBegun) => {
-            let failed = store_drill::begin_by_half(&world).await.err();
-            world.parts.oracle.violation().or(failed)
-        }
-        Some(Drill::Trash) => {
-            let failed = trash::drill(&world).await.err();
-            world.parts.oracle.violation().or(failed)
-        }
+    let outcome = match options.drill {
+        Some(Drill::Ransom) => drill::ransom(&world).await.map_or(Ok(()), Err),
+        Some(Drill::Divergence) => divergence::drill(&world).await,
+        Some(Drill::Store) => store_drill::drill(&world).await,
+        Some(Drill::Uploads) => store_drill::fail_slowly(&world).await,
+        Some(Drill::HalfBegun) => store_drill::begin_by_half(&world).await,
+        Some(Drill::Trash) => trash::drill(&world).await,
+        Some(Drill::Copy) => copy::drill(&world).await,
         None => phases(&world).await,
     };
+    let violation = world.parts.oracle.violation().or(outcome.err());
     world.end();
     (violation.map(|violation| violation.to_string()), time::elapsed_ms())
 }
 
-async fn phases(world: &Rc<World>) -> Option<Violation> {
+async fn phases(world: &Rc<World>) -> Result<(), Violation> {
+    through_faults(world).await.map_or(Ok(()), Err)?;
+    rest(world).await
+}
+
+/// Protects the source during the faults of the seed, and waits until the backup has caught up after them.
+pub(crate) async fn through_faults(world: &Rc<World>) -> Option<Violation> {
     let oracle = world.parts.oracle.clone();
     let protecting = world.clone();
     crate::process::spawn(async move { user_actions::protect(&protecting).await });
@@ -200,13 +196,7 @@ async fn phases(world: &Rc<World>) -> Option<Violation> {
         }
     }
     world.heal();
-    if let Some(stuck) = converge(world).await {
-        return oracle.violation().or(Some(stuck));
-    }
-    if let Err(violation) = rest(world).await {
-        oracle.report(violation);
-    }
-    oracle.violation()
+    converge(world).await
 }
 
 /// Waits until the backup has caught up with the source.

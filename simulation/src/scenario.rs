@@ -144,6 +144,8 @@ pub struct Draw {
     pub short_window: Option<u32>,
     /// The setting `store.deletionDelay`, in seconds. The default outlasts every world.
     pub deletion_delay_s: Option<u64>,
+    /// Whether there is a second copy.
+    pub has_copy: bool,
     /// Whether metrics are collected.
     pub metrics: bool,
     /// Number of stored objects in which a bit flips at the end.
@@ -217,6 +219,7 @@ impl Draw {
             merge_slices: 64,
             short_window: None,
             deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
+            has_copy: false,
             metrics: false,
             rot: 0,
             slices: None,

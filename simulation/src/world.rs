@@ -76,6 +76,7 @@ impl World {
         let parts = Parts {
             network: Network::start(seed("network"), draw.network),
             oracle: Oracle::new(store, sets),
+            copy: draw.has_copy.then(|| Store::new(seed("copy"), crate::copy::FAULTS)),
             draw: draw.clone(),
             health: Health::default(),
         };

@@ -208,6 +208,18 @@ fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay
 }
 
 #[test]
+fn a_copy_that_fails_and_lags_offers_only_what_it_has_and_misses_nothing() {
+    let drill = Some(Drill::Copy);
+    let outcomes = all(0..4, Options { drill, ..SWARM });
+    none_failed(&outcomes);
+    assert!(
+        outcomes
+            .iter()
+            .any(|outcome| outcome.summary.marks.contains_key("copy: a pack was groomed"))
+    );
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_two_processes() {
     let hashes = |threads: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))

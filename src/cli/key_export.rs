@@ -72,6 +72,7 @@ impl Export {
             ("README.txt".to_owned(), kit.instructions()),
             (recovery_kit::SETTINGS.to_owned(), kit.settings),
         ];
+        files.extend(kit.second_settings);
         for (name, file) in kit.copies {
             let content = read_pem(&file).map_err(|e| file_fault("read", &file, &e))?;
             files.push((name, String::from_utf8_lossy(&content).into_owned()));

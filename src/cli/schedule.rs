@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
-use headwater_config::quantity::{duration_text, milliseconds};
+use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
@@ -94,34 +94,6 @@ fn yes_or_no() -> impl TypedValueParser<Value = bool> {
 
 fn seconds(text: &str) -> Result<u64, String> {
     milliseconds(text).map(|ms| ms / 1000).map_err(|e| e.to_string())
-}
-
-/// Parses a number of units, or a time such as `2d`.
-fn units(text: &str, unit: &str, unit_ms: u64) -> Result<u32, String> {
-    if let Ok(count) = text.trim().parse() {
-        return Ok(count);
-    }
-    let ms = milliseconds(text).map_err(|e| e.to_string())?;
-    let count = u32::try_from(ms / unit_ms).ok().filter(|_| ms % unit_ms == 0);
-    count.ok_or_else(|| format!("{text} is not a whole number of {unit}"))
-}
-
-fn hours(text: &str) -> Result<u32, String> {
-    units(text, "hours", 3_600_000)
-}
-
-fn days(text: &str) -> Result<u32, String> {
-    units(text, "days", 86_400_000)
-}
-
-fn weeks(text: &str) -> Result<u32, String> {
-    units(text, "weeks", 7 * 86_400_000)
-}
-
-/// Parses a number of months. A month has no fixed length, so other times cannot have this unit.
-fn months(text: &str) -> Result<u32, String> {
-    let count = text.trim().strip_suffix("mo").unwrap_or(text).trim().parse();
-    count.map_err(|_| format!("{text:?} is not a number of months, such as 13 or 13mo"))
 }
 
 /// A time of day, and the time zone if one was written after it.

@@ -9,9 +9,10 @@ use headwater_client::failure::{Failure, Outcome};
 use headwater_model::DeploymentName;
 use headwater_model::server_version::Support;
 use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
+use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
-use crate::output::{Format, bytes, seconds, table};
+use crate::output::{Format, bytes, counted, seconds, table};
 use crate::restore_point;
 
 /// Show the state of every backup.
@@ -69,6 +70,7 @@ fn text(status: &StatusView) -> String {
     out.push_str(&versions(&status.replica_sets));
     out.push_str(&storage(&status.replica_sets));
     out.push_str(&comparisons(&status.replica_sets));
+    out.extend(status.copies.iter().map(copy_text));
     for locks in &status.locks {
         out.push_str(&match &locks.until {
             Some(until) => format!(
@@ -146,6 +148,26 @@ fn storage(sets: &[ReplicaSetStatus]) -> String {
         format!("\nstorage: {name}: {}{new}", bytes(*stored))
     });
     shown.collect()
+}
+
+/// How far a copy reaches, for the replica sets where that is least.
+fn copy_text(copy: &CopyView) -> String {
+    let mut sets: Vec<_> = copy.replica_sets.iter().collect();
+    sets.sort_by_key(|set| set.restorable_to.map(|to| to.t));
+    let lines = sets.into_iter().take(STORAGE_SHOWN).map(|set| {
+        let reach = set.restorable_to.map_or_else(
+            || "nothing can be restored yet".to_owned(),
+            |to| {
+                format!(
+                    "restorable to {}, {}",
+                    restore_point::wall_clock(i64::from(to.t) * 1000),
+                    counted(set.snapshots as usize, "snapshot")
+                )
+            },
+        );
+        format!("\ncopy {}: {}: {reach}", copy.name, set.name)
+    });
+    lines.collect()
 }
 
 /// How long ago the last complete comparison with the source began, for the replica sets where that is longest.
@@ -306,6 +328,7 @@ mod tests {
             alerts: alerts.iter().map(ToString::to_string).collect(),
             open_alerts,
             locks: Vec::new(),
+            copies: Vec::new(),
         }
     }
 

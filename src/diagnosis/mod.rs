@@ -95,6 +95,7 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
         .into_iter()
         .chain(&settings.oplog_store)
         .chain(&settings.sync_store)
+        .chain(settings.copies.iter().map(|copy| &copy.uri))
     {
         found.push(storage::of_closed_store(HERE, uri, &host).await);
     }

@@ -104,6 +104,7 @@ const FOLDERS: [(&str, Layers); 2] = [
             ("tasks", &["base", "replica_set", "restores"]),
             ("node", &["base", "replica_set"]),
             ("catalog", &["base"]),
+            ("copy", &["base", "restores", "node", "catalog"]),
             ("notifier", &["base"]),
             ("join", &["node"]),
             ("recovery", &["base", "replica_set", "catalog", "join"]),

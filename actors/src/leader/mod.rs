@@ -4,6 +4,7 @@
 mod alert_monitor;
 mod catalog_writer;
 mod checkpoint_coordinator;
+mod copier;
 mod feature_level;
 mod lock_keeper;
 pub(crate) mod scheduler;

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use actix::{Actor, Context};
 use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::copy::CopyWork;
 use headwater_backup::node::locks::LockWork;
 use headwater_cluster::alerts::AlertInputs;
 use headwater_host::Lane;
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
+use crate::leader::copier::Copier;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
@@ -30,7 +32,7 @@ impl Supervised for LeaderSupervisor {
 
     async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
         let (leadership, host) = (&node.leadership, &node.ctx.host);
-        let _children = [
+        let mut children = vec![
             place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
             place.supervise(
                 Lane::Control,
@@ -49,15 +51,23 @@ impl Supervised for LeaderSupervisor {
             place.supervise::<CatalogWriter>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
             place.supervise::<TrashKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
         ];
-        let _lock_keeper = LockWork::is_needed(&node.ctx)
-            .then(|| place.supervise::<LockKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()));
-        Ok(LeaderSupervisor(Steps::new(
-            Children {
-                _children,
-                _lock_keeper,
-            },
-            place,
-        )))
+        if LockWork::is_needed(&node.ctx) {
+            children.push(place.supervise::<LockKeeper>(
+                Lane::Data(1),
+                Subject::Node,
+                &Link::new(host),
+                node.ctx.clone(),
+            ));
+        }
+        for target in CopyWork::needed(&node.ctx) {
+            children.push(place.supervise::<Copier>(
+                Lane::Data(0),
+                Subject::Node,
+                &Link::new(host),
+                (node.ctx.clone(), target),
+            ));
+        }
+        Ok(LeaderSupervisor(Steps::new(Children { _children: children }, place)))
     }
 
     fn steps(&mut self) -> &mut Steps<Children> {
@@ -66,8 +76,7 @@ impl Supervised for LeaderSupervisor {
 }
 
 pub(crate) struct Children {
-    _children: [Child; 6],
-    _lock_keeper: Option<Child>,
+    _children: Vec<Child>,
 }
 
 impl Work for Children {

@@ -47,6 +47,11 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
     Ok(Response::Done)
 }
 
+/// Adds pieces to a state that describes a store, and is not that of a cluster.
+pub fn add_pieces(state: &mut State, pieces: impl IntoIterator<Item = CatalogEntry>) {
+    pieces.into_iter().for_each(|piece| insert(state, piece));
+}
+
 pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
     match piece {
         CatalogEntry::Deployment { name, deployment } => state.deployments.insert(name, deployment),

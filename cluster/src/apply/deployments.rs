@@ -148,7 +148,7 @@ pub(crate) fn remove(state: &mut State, name: &DeploymentName) -> Answer {
 }
 
 /// Takes a deployment out of every list.
-pub(super) fn forget(state: &mut State, name: &DeploymentName) {
+pub fn forget(state: &mut State, name: &DeploymentName) {
     state.deployments.remove(name);
     state.leases.remove(name);
     state.replica_sets.retain(|set, _| set.deployment() != name);

@@ -8,7 +8,8 @@ mod audit;
 mod balancer;
 pub(crate) mod catalog;
 mod checkpoints;
-mod deployments;
+mod copies;
+pub(crate) mod deployments;
 mod grooms;
 mod holds;
 mod integrity;
@@ -65,6 +66,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         ),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
+        Command::Copy(command) => copies::carry_out(state, command),
         Command::RecordLocks(locks) => {
             state.locks.clone_from(locks);
             Ok(Response::Done)

@@ -4,13 +4,12 @@ use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, limit
 
 use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
-use crate::plan::retention_policy::{RetentionTags, stamp};
+use crate::plan::retention::tags;
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
 use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RefusalKind, Response};
-use crate::records::retention::Retention;
 use crate::records::snapshots::Snapshot;
 use crate::state::State;
 
@@ -74,7 +73,12 @@ pub(crate) fn complete(
     let known = replica_sets::find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
-    let stamp = stamp_of(state, set, id, completed_ms);
+    let stamp = tags(
+        state,
+        set,
+        state.snapshots.get(&(set.clone(), id.clone())),
+        completed_ms,
+    );
     let Some(snapshot) = state.snapshots.get_mut(&(set.clone(), id.clone())) else {
         let message = format!("snapshot {id} of {set} is no longer requested");
         return Err(Response::refused(RefusalKind::NotFound, message));
@@ -94,23 +98,6 @@ pub(crate) fn complete(
             Ok(Response::Done)
         }
     }
-}
-
-/// The tiers and the expiry that a snapshot gets if it completes now.
-fn stamp_of(state: &State, set: &ReplicaSetId, id: &SnapshotId, completed_ms: i64) -> RetentionTags {
-    let deployment = state.deployments.get(set.deployment());
-    let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
-    let own = state.snapshots.get(&(set.clone(), id.clone()));
-    if own.is_some_and(|own| !own.is_scheduled()) {
-        return RetentionTags::base_only(&retention, completed_ms);
-    }
-    let others = state.snapshots_of(set);
-    let scheduled = others.filter(|(_, other)| other.is_scheduled());
-    stamp(
-        &retention,
-        scheduled.filter_map(|(_, other)| other.completed_ms),
-        completed_ms,
-    )
 }
 
 pub(crate) fn update(

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use super::retention_policy::{self, CompletedSnapshot, HeadAt, Reason, RetentionPlan};
-use crate::queries::{checkpoints, holds, sharding};
+use super::retention_policy::{self, CompletedSnapshot, HeadAt, Reason, RetentionPlan, RetentionTags};
+use crate::queries::{checkpoints, copies, holds, sharding};
 use crate::records::deployments::Deployment;
 use crate::records::holds::{Hold, Kept};
 use crate::records::replica_sets::{ImageRef, ReplicaSet};
@@ -30,6 +30,22 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
     running
         .filter_map(move |restore| restore.uses.get(set))
         .chain(checkpoints::images(state, set))
+}
+
+/// The tiers and the expiry that a snapshot gets if it completes now.
+pub fn tags(state: &State, set: &ReplicaSetId, own: Option<&Snapshot>, completed_ms: i64) -> RetentionTags {
+    let deployment = state.deployments.get(set.deployment());
+    let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
+    if own.is_some_and(|own| !own.is_scheduled()) {
+        return RetentionTags::base_only(&retention, completed_ms);
+    }
+    let others = state.snapshots_of(set);
+    let scheduled = others.filter(|(_, other)| other.is_scheduled());
+    retention_policy::stamp(
+        &retention,
+        scheduled.filter_map(|(_, other)| other.completed_ms),
+        completed_ms,
+    )
 }
 
 /// The complete snapshots of a replica set, as the policy needs them.
@@ -116,10 +132,19 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
             now_ms,
         ));
     }
+    let awaited = plan
+        .dropped
+        .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
+    plan.kept.extend(awaited.map(|id| (id, [Reason::Copy].into())));
+    let copied_to = copies::awaits_oplog(state, set, record.incarnation, now_ms);
     let restores = used(state, set).filter(|image| image.incarnation == record.incarnation);
-    if let Some(read_from) = restores.map(|image| image.replay_from.min(image.at)).min() {
+    if let Some(read_from) = restores
+        .map(|image| image.replay_from.min(image.at))
+        .chain(copied_to)
+        .min()
+    {
         plan.oplog_needed_from = plan.oplog_needed_from.map(|from| from.min(read_from));
-        // Everything after the image of a restore stays, however far the restore reads.
+        // Everything after the image of a restore stays, however far the restore reads; so does what a copy awaits.
         let unneeded = plan.oplog_unneeded.into_iter();
         let unneeded = unneeded.map(|(after, until)| (after, until.min(read_from)));
         plan.oplog_unneeded = unneeded.filter(|(after, until)| after < until).collect();
@@ -128,7 +153,7 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
 }
 
 /// Whether the oplog of an ended incarnation may expire: the present incarnation can be restored, all of the ended one,
-/// whose last entry is `tip`, is older than the window, and no hold or restore needs it.
+/// whose last entry is `tip`, is older than the window, and no hold, restore or copy needs it.
 pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip: Optime, now_ms: i64) -> bool {
     let (Some(record), Some(deployment)) = (state.replica_sets.get(set), state.deployments.get(set.deployment()))
     else {
@@ -153,6 +178,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     });
     incarnation < record.incarnation
         && !is_held
+        && copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip)
         && record.phase == Phase::Complete
         && has_snapshot
         && i64::from(tip.ts.seconds()) * 1000 < today_ms.saturating_sub(window_ms)
@@ -245,6 +271,7 @@ impl Reason {
             Reason::InUse => "a restore reads it",
             Reason::Hold => "a hold keeps it",
             Reason::Trash => "an entry of the trash keeps it",
+            Reason::Copy => "a second copy does not have it yet",
             Reason::Repair => "the instants after a repair begin at it",
         }
     }

@@ -88,6 +88,8 @@ pub enum Reason {
     Repair,
     /// It would stay but for a deletion that waits in the trash.
     Trash,
+    /// A second copy does not have it yet.
+    Copy,
 }
 
 /// What happens to the snapshots and the oplog of one replica set.

@@ -94,7 +94,7 @@ pub fn config_server_set(state: &State, name: &DeploymentName) -> Option<Replica
 
 /// The snapshots that belong together with this one, itself included: those of all members of a cluster at one
 /// checkpoint.
-pub(crate) fn sharded_members(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Vec<(ReplicaSetId, SnapshotId)> {
+pub fn sharded_members(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Vec<(ReplicaSetId, SnapshotId)> {
     let key = (set.clone(), id.clone());
     let of_checkpoint = |key: &(ReplicaSetId, SnapshotId)| {
         let snapshot = state.snapshots.get(key);

@@ -3,6 +3,7 @@
 pub mod catalog;
 mod changes;
 pub mod checkpoints;
+pub mod copies;
 pub mod deployments;
 pub mod holds;
 pub mod integrity;

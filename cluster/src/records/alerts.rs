@@ -46,7 +46,7 @@ impl Alert {
 }
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 15] = [
+pub const KINDS: [(&str, &str); 16] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without help"),
@@ -69,6 +69,7 @@ pub const KINDS: [(&str, &str); 15] = [
     ),
     ("trash", "a deletion waits in the trash"),
     ("lock_expiring", "the object locks of a store are not extended"),
+    ("copy_behind", "a second copy lags, fails or is damaged"),
     ("space_low", "a directory of a daemon is nearly full"),
     (
         "unknown_option",

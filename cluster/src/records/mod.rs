@@ -8,6 +8,7 @@ pub mod audit;
 pub mod balancer;
 pub mod catalog;
 pub mod checkpoints;
+pub mod copies;
 pub mod deployments;
 pub mod grooms;
 pub mod holds;

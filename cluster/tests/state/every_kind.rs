@@ -210,6 +210,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             stop: Some((at(9_001), "an unknown entry".to_owned())),
         },
         Command::RecordLocks(vec![headwater_cluster::StoreLocks::default()]),
+        Command::Copy(headwater_cluster::copies::CopyCommand::TakeEpoch(Epoch(2))),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -292,10 +293,11 @@ fn name(command: &Command) -> &'static str {
         Command::SetHeadStop { .. } => NAMES[66],
         Command::Trash(_) => NAMES[67],
         Command::RecordLocks(_) => NAMES[68],
+        Command::Copy(_) => NAMES[69],
     }
 }
 
-pub const NAMES: [&str; 69] = [
+pub const NAMES: [&str; 70] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -365,4 +367,5 @@ pub const NAMES: [&str; 69] = [
     "SetHeadStop",
     "Trash",
     "RecordLocks",
+    "Copy",
 ];

@@ -21,6 +21,7 @@ export const service = {
   acknowledge: (body: Acknowledge) => POST("/api/v1/alerts/ack", { body }),
   testChannels: () => answerOf(POST("/api/v1/alerts/test")),
 
+  status: () => answerOf(GET("/api/v1/status")),
   trash: () => answerOf(GET("/api/v1/trash")),
   takeBack: (id: number, body: TrashRestore) => POST("/api/v1/trash/{id}/restore", { ...numbered(id), body }),
 

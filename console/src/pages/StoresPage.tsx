@@ -4,6 +4,7 @@ import { Copyable } from "../ui/Copyable";
 import { Card, Facts, Screen } from "../ui/layout";
 import { Detailed } from "../ui/text";
 import { DeploymentList } from "./DeploymentList";
+import { Protection } from "./Protection";
 
 export function StoresPage() {
   return (
@@ -19,6 +20,7 @@ export function StoresPage() {
           Growth: ({ storage }) => storage && formatGrowth(storage),
         }}
       />
+      <Protection />
     </Screen>
   );
 }

@@ -53,6 +53,8 @@ export class Servers {
   private masterKeys = "";
   private daemonLog = "";
   url = "";
+  /** Further variables for the programs that start from now on. */
+  settings: Record<string, string> = {};
 
   constructor() {
     // Copied commands call the program by this name, whatever that of the file is.
@@ -176,7 +178,7 @@ export class Servers {
     const path = join(this.folder, `${this.children.length}.log`);
     const log = openSync(path, "a");
     // The disk of the machine may be nearly full, and no test is to depend on that.
-    const env = { HOME: this.folder, HEADWATER_ALERTS_FREE_SPACE: "0%" };
+    const env = { HOME: this.folder, HEADWATER_ALERTS_FREE_SPACE: "0%", ...this.settings };
     this.children.push(spawn(program, flags, { cwd: this.folder, env, stdio: ["ignore", log, log] }));
     if (program === this.headwater) this.headwaterLogs.push(path);
     return path;

@@ -18,8 +18,9 @@ export function sampleOrders(count: number): Order[] {
 }
 
 /** Starts a source with data, an empty target, a daemon without deployments, an agent and a browser. */
-export async function startShop() {
+export async function startShop(settings: Record<string, string> = {}) {
   const servers = new Servers();
+  servers.settings = settings;
   const [source, target, browser] = await Promise.all([
     servers.startMongod("rs0"),
     servers.startMongod(),

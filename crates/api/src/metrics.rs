@@ -90,6 +90,7 @@ impl MetricsPage {
         self.of_cluster(&mut page);
         let state = self.ctx.control.state();
         if self.ctx.control.is_leader() {
+            self.of_protection(&mut page);
             let survey = self.status.survey(&state, None).await;
             for name in state.deployments.keys() {
                 let shown = survey.health(&state, name, self.ctx.now_ms()).state;
@@ -109,6 +110,40 @@ impl MetricsPage {
             }
         }
         page.text(&self.ctx.tuning.metrics.registry)
+    }
+
+    /// The second copies and the object locks.
+    fn of_protection(&self, page: &mut Page) {
+        let state = self.ctx.control.state();
+        for copy in crate::copies::views(&state, self.ctx.now_ms()) {
+            for set in &copy.replica_sets {
+                let of = [
+                    ("copy", copy.name.as_str()),
+                    ("deployment", set.name.deployment().as_str()),
+                    ("replica_set", set.name.set()),
+                ];
+                page.gauge(
+                    "headwater_copy_snapshots",
+                    "Snapshots in a second copy; reported by the leader.",
+                    &of,
+                    set.snapshots as f64,
+                );
+                page.gauge(
+                    "headwater_copy_restorable_timestamp_seconds",
+                    "The newest point in time in a second copy, 0 for none; reported by the leader.",
+                    &of,
+                    set.restorable_to.map_or(0.0, |at| f64::from(at.t)),
+                );
+            }
+        }
+        if let Some(until_ms) = state.locks.iter().map(|locks| locks.until_ms().unwrap_or(0)).min() {
+            page.gauge(
+                "headwater_locked_until_timestamp_seconds",
+                "No extended object lock ends before this time, 0 while that is not known; reported by the leader.",
+                &[],
+                (until_ms / 1000) as f64,
+            );
+        }
     }
 
     fn of_cluster(&self, page: &mut Page) {

@@ -8,13 +8,15 @@ use futures::FutureExt;
 use headwater_actors::node::{Duties, Node};
 use headwater_actors::tree::Child;
 use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::copies::CopyTarget;
 use headwater_backup::base::settings::{LossLimits, Tuning};
 use headwater_backup::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
 use headwater_backup::node::locks::lockable;
 use headwater_cluster::alerts::Thresholds;
 use headwater_cluster::scrub::ScrubSchedule;
-use headwater_cluster::{Control, ControlError, Identity, Network, NodeId};
+use headwater_cluster::{Control, ControlError, Identity, Network, NodeId, Retention};
 use headwater_config::Settings;
+use headwater_config::copies::CopySettings;
 use headwater_host::real::TlsAcceptor;
 use headwater_host::{Host, Kv, Serve};
 use headwater_model::KeyRole;
@@ -183,6 +185,22 @@ async fn enrol(
         tuning.locked_buckets =
             buckets.map_err(|reason| StartError::Rejected(format!("store.extendLocks is on, but {reason}")))?;
     }
+    for copy in &settings.copies {
+        if env.stores.stores.iter().any(|(uri, _)| *uri == copy.uri) {
+            let reason = format!(
+                "copy {} has the store of the backups themselves: remove it from store.copies",
+                copy.name
+            );
+            return Err(StartError::Rejected(reason));
+        }
+        if copy.extend_locks {
+            // The bucket is not asked, since a lost copy must not keep a daemon from starting.
+            let buckets = lockable(&env.host, &StoreUris::one(copy.uri.clone()), true).await;
+            tuning
+                .locked_buckets
+                .extend(buckets.map_err(|reason| StartError::Rejected(format!("copy {}: {reason}", copy.name)))?);
+        }
+    }
     // If the store has an owner, the first node has lost its disk and joins like any other.
     let begins = options.bootstrap
         && settings.join.first() == Some(address)
@@ -241,7 +259,25 @@ fn tuned(settings: &Settings) -> Tuning {
         },
         encrypt: settings.encrypt,
         deletion_delay_s: settings.deletion_delay_seconds,
+        copies: settings.copies.iter().map(copy_target).collect(),
         ..Tuning::default()
+    }
+}
+
+fn copy_target(copy: &CopySettings) -> CopyTarget {
+    let (given, usual) = (&copy.retention, Retention::default());
+    CopyTarget {
+        name: copy.name.clone(),
+        uri: copy.uri.clone(),
+        retention: Retention {
+            snapshot_retention_days: given.base.unwrap_or(usual.snapshot_retention_days),
+            daily_snapshot_retention_days: given.daily.unwrap_or(usual.daily_snapshot_retention_days),
+            weekly_snapshot_retention_weeks: given.weekly.unwrap_or(usual.weekly_snapshot_retention_weeks),
+            monthly_snapshot_retention_months: given.monthly.unwrap_or(usual.monthly_snapshot_retention_months),
+            point_in_time_window_hours: given.window.unwrap_or(usual.point_in_time_window_hours),
+        },
+        interval: Duration::from_secs(copy.interval_seconds),
+        store: Arc::default(),
     }
 }
 

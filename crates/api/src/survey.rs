@@ -212,6 +212,7 @@ impl StatusViews {
             alerts: messages,
             open_alerts,
             locks: locks.collect(),
+            copies: crate::copies::views(&state, self.ctx.now_ms()),
         })
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use headwater_model::BlockId;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
+use headwater_store::pack::groom::LiveBlockScan;
 
 use crate::catalog;
 use crate::error::HeadError;
@@ -17,6 +18,16 @@ pub trait LiveBlockMarker: Send {
     fn leaf(&mut self, id: BlockId) -> Result<(), StoreError>;
     /// A block with children. Returns whether to visit them; `false` if that was done already.
     fn node(&mut self, id: BlockId) -> Result<bool, StoreError>;
+}
+
+impl LiveBlockMarker for LiveBlockScan {
+    fn leaf(&mut self, id: BlockId) -> Result<(), StoreError> {
+        self.mark(id)
+    }
+
+    fn node(&mut self, id: BlockId) -> Result<bool, StoreError> {
+        self.enter(id)
+    }
 }
 
 /// Visits all blocks of an image. Subtrees for which [`LiveBlockMarker::node`] returns `false` are skipped, so a second

@@ -189,6 +189,23 @@ pub const IDLE_POLLS_PER_SECOND: u64 = 250;
 /// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
 pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
 
+/// Second copies of one cluster. The leader reads every new block once for each.
+pub const COPIES_MAX: usize = 4;
+/// How long the first store keeps expired snapshots and oplog for a copy: a weekend. Without a limit, a lost copy would fill it.
+pub const COPY_AWAITED_MS: i64 = 3 * 86_400_000;
+/// By how much more than its interval a copy may lag. With the default interval that makes five minutes.
+pub const COPY_LAG_MAX_MS: i64 = 180_000;
+/// How long a snapshot may wait while the oplog is copied. Restores from the copy only take longer meanwhile.
+pub const COPY_SNAPSHOT_LAG_MAX_MS: i64 = 86_400_000;
+/// Blocks that are read together for a copy: some MiB, which are mostly one request.
+pub const COPY_BLOCKS_AT_ONCE: usize = 32;
+/// Replica sets whose oplog is copied at the same time; each holds a segment in memory.
+pub const COPY_OPLOGS_AT_ONCE: usize = 8;
+/// Segments of one oplog that are copied before the others have their turn: about 100 MB.
+pub const COPY_SEGMENTS_PER_TURN: usize = 4;
+/// Packs of a copy that are deleted between two transfers of oplog: some seconds in a distant bucket.
+pub const COPY_DELETIONS_PER_TURN: usize = 200;
+
 /// The largest command that is submitted to the cluster, encoded.
 pub const COMMAND_MAX_BYTES: usize = 32 << 10;
 /// The most bytes of encoded commands in one Raft entry.

@@ -403,6 +403,9 @@ pub struct Status {
     /// The stores whose object locks are extended; empty without the setting `store.extendLocks`.
     #[serde(default)]
     pub locks: Vec<crate::locks::LocksView>,
+    /// The second copies; empty without the setting `store.copies`.
+    #[serde(default)]
+    pub copies: Vec<crate::copies::CopyView>,
 }
 
 /// The state of the backup of a deployment.

@@ -15,6 +15,7 @@ pub mod actors;
 pub mod admin;
 pub mod agent;
 pub mod comparison;
+pub mod copies;
 pub mod diagnosis;
 pub mod frame;
 pub mod integrity;

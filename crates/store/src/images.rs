@@ -65,8 +65,8 @@ impl ImageStore {
         Ok(format!("{}{name}", self.folder))
     }
 
-    /// Stores an image, durably. If another image has this name, the call is refused.
-    pub async fn put(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
+    /// The key and the bytes of an image that is about to be written.
+    async fn framed(&self, name: &str, manifest: &[u8]) -> Result<(String, Bytes), StoreError> {
         let key = self.key(name)?;
         let header = Header {
             replica_set: self.replica_set.clone(),
@@ -74,6 +74,18 @@ impl ImageStore {
         };
         self.writable().await?;
         let bytes = frame::seal(FrameKind::Image, &header, manifest).map_err(|e| StoreError::refused(&key, e))?;
+        Ok((key, bytes))
+    }
+
+    /// Stores an image that was read from another store, also in the place of a damaged one.
+    pub async fn replace(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
+        let (key, bytes) = self.framed(name, manifest).await?;
+        self.objects.put(&key, bytes).await
+    }
+
+    /// Stores an image, durably. If another image has this name, the call is refused.
+    pub async fn put(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
+        let (key, bytes) = self.framed(name, manifest).await?;
         match self.objects.put_new(&key, bytes.clone()).await? {
             Put::Created => Ok(()),
             // A repeated request: the first attempt took effect, and its answer was lost.

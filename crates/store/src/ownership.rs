@@ -156,6 +156,16 @@ pub fn moving_from(cluster: &str) -> String {
     format!("{cluster} (being moved here)")
 }
 
+/// The claim on a second copy. It names no cluster that exists, so only a recovery takes the store over.
+pub fn copy_of(cluster: &str) -> String {
+    format!("second-copy-of-{cluster}")
+}
+
+/// Whether a claim is that of a second copy.
+pub fn is_copy(claim: &str) -> bool {
+    claim.starts_with(&copy_of(""))
+}
+
 /// The cluster in a claim, without the remark about a move.
 pub fn cluster_of(claim: &str) -> &str {
     claim.split_once(" (").map_or(claim, |(cluster, _)| cluster)
@@ -191,6 +201,10 @@ pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), Store
 
 /// The error for a store that belongs to another cluster, or that is not in use.
 pub fn another(owner: &str) -> StoreError {
+    if is_copy(owner) {
+        let detail = "the store is a second copy: read it with --store, or make it a first store with `headwater cluster recover`";
+        return StoreError::refused(KEY, detail);
+    }
     if cluster_of(owner) != owner {
         return StoreError::refused(
             KEY,

@@ -73,7 +73,7 @@ fn may_expire(
     let completed_ms = snapshot.completed_ms.unwrap_or_default();
     // No world lasts a day. Unless its clocks were set forward, only snapshots that expire at once can have expired.
     let until_ms = match time::was_skipped() {
-        true => time::true_ms(),
+        true => time::true_ms().max(completed_ms + 60_000),
         false => completed_ms + 60_000,
     };
     let has_expired = snapshot.expires_ms.is_some_and(|expires_ms| expires_ms < until_ms);

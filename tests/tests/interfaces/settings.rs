@@ -7,7 +7,7 @@ use headwater_config::{Settings, Sources, file};
 use headwater_tests::released::List;
 
 /// A value of each type, the most general type first. A setting has the first type whose value it accepts.
-const KINDS: [(&str, &str); 15] = [
+const KINDS: [(&str, &str); 16] = [
     ("a text", "some text"),
     ("a header", "Authorization: Bearer token"),
     ("a name", "name"),
@@ -23,6 +23,7 @@ const KINDS: [(&str, &str); 15] = [
     ("on or off", "on"),
     ("a short time", "100ms"),
     ("a percentage", "50%"),
+    ("a list of copies", "[{name: vault, uri: s3://vault/prod}]"),
 ];
 /// The smallest and the largest accepted value are chosen from these.
 const TIMES: [&str; 14] = [

@@ -12,7 +12,7 @@ use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::objects::Objects;
 use headwater_tests::filler_data::noise;
 use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment};
+use headwater_tests::{Ended, Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
@@ -121,6 +121,11 @@ pub fn text(path: &Path) -> Result<&str> {
 /// Runs a command line that must succeed.
 pub async fn ask(headwater: &Headwater, line: &str) -> Result<Value> {
     headwater.json(&line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Repeats a command line until it succeeds.
+pub async fn succeeds(headwater: &Headwater, line: &str) -> Result<Value> {
+    until(line, || async { Ok(ask(headwater, line).await.ok()) }).await
 }
 
 /// Requires that a command line ends with this code, and prints this text.

@@ -1,15 +1,13 @@
 //! An administrator's key deletes all that the API lets it delete, and everything comes back.
 
 use anyhow::{Context, Result, ensure};
-use bson::{Document, doc};
-use futures::TryStreamExt;
+use bson::doc;
 use headwater_tests::verification::comes_back;
-use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment, until};
+use headwater_tests::{Cluster, ReplicaSetSpec, S3, TestEnvironment, until};
 use serde_json::Value;
 
-use crate::shop::{self, ask, change, encrypting, ends, opened, protect, recovered, text};
-
-const ACCOUNTS: &str = "bank.accounts";
+use crate::bank::{ACCOUNTS, Bank};
+use crate::shop::{self, ask, change, encrypting, ends, opened, protect, recovered, succeeds, text};
 
 fn fields(list: &Value, name: &str) -> Vec<String> {
     let all = list.as_array().into_iter().flatten();
@@ -17,25 +15,12 @@ fn fields(list: &Value, name: &str) -> Vec<String> {
         .collect()
 }
 
-async fn succeeds(headwater: &Headwater, line: &str) -> Result<Value> {
-    until(line, || async { Ok(ask(headwater, line).await.ok()) }).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let target = env.replica_set(ReplicaSetSpec::single().not_replayable());
     let (cluster, service, target) = tokio::try_join!(Cluster::start(&env, 2), S3::start(), target)?;
-    let mut router = cluster.router().await?;
-    router.create_database("bank", "sh0").await?;
-    router.shard_collection(ACCOUNTS, "k").await?;
-    router.split(ACCOUNTS, 0).await?;
-    router.move_chunk(ACCOUNTS, 0, "sh1").await?;
-    let accounts =
-        |ids: std::ops::Range<i64>| -> Vec<Document> { ids.map(|id| doc! { "_id": id, "k": id % 7 - 3 }).collect() };
-    router
-        .run("bank", doc! { "insert": "accounts", "documents": accounts(0..40) })
-        .await?;
+    let mut bank = Bank::open(&cluster).await?;
     let store = service.uri("p");
     let mut first = encrypting(&env).await?.with_deletion_delay("").with_store(&store);
     first.start_daemon().await?;
@@ -46,17 +31,12 @@ async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do(
     let taken = succeeds(&first, "snapshot take bank --wait").await?;
     let kept = taken["id"].as_str().context("no id")?;
     ask(&first, &format!("snapshot keep bank {kept}")).await?;
-    router
-        .run("bank", doc! { "insert": "accounts", "documents": accounts(40..80) })
-        .await?;
-    let at = router.level().await?;
-    let mut wanted = router.read_at(ACCOUNTS, at).await?;
-    wanted.sort_by_key(|account| account.get_i64("_id").ok());
-    let at = format!("{},{}", at.time, at.increment);
+    let wanted = bank.add(40..80).await?;
+    let at = &wanted.at;
     succeeds(&first, &format!("query {ACCOUNTS} --at {at}")).await?;
     ask(&first, &format!("hold add bank --at {at}")).await?;
 
-    router
+    bank.0
         .run(
             "bank",
             doc! { "update": "accounts", "updates": [{ "q": {}, "u": { "$set": { "pay": 1 } }, "multi": true }] },
@@ -124,15 +104,7 @@ async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do(
         &format!("restore before --at {at} --to-uri {} --yes", target.uri()),
     )
     .await?;
-    let restored = target.client().database("bank").collection::<Document>("accounts");
-    let found: Vec<_> = restored
-        .find(doc! {})
-        .sort(doc! { "_id": 1 })
-        .await?
-        .try_collect()
-        .await?;
-    ensure!(found.len() == 80 && found == wanted, "{found:?}");
-    Ok(())
+    wanted.is_in(&target).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

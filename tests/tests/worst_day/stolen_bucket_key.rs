@@ -17,7 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::shop::{self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered};
 
 /// The URI of the store with a key that has the policy of this `Sid` in the manual.
-async fn with_policy(env: &TestEnvironment, service: &S3, sid: &str) -> Result<String> {
+pub async fn with_policy(env: &TestEnvironment, service: &S3, sid: &str) -> Result<String> {
     let blocks = include_str!("../../../docs/PROTECTION.md").split("```");
     let policy = blocks
         .filter_map(|block| block.strip_prefix("json"))
@@ -188,6 +188,11 @@ async fn the_past_needs_versioning_and_is_listed_without_the_slices_that_were_me
 /// Gives the bucket a default retention, and starts the daemon again so that it sees that at once.
 async fn restart_with_rule(headwater: &mut Headwater, service: &S3, rule: Option<(&str, u32)>) -> Result<()> {
     headwater.daemon()?.kill()?;
+    set_rule(service, rule).await?;
+    headwater.start_daemon().await
+}
+
+pub async fn set_rule(service: &S3, rule: Option<(&str, u32)>) -> Result<()> {
     let rule = rule.map(|(mode, days)| {
         format!("<Rule><DefaultRetention><Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule>")
     });
@@ -197,7 +202,7 @@ async fn restart_with_rule(headwater: &mut Headwater, service: &S3, rule: Option
     );
     let (status, answer) = service.request("PUT", "?object-lock=", &body).await?;
     ensure!(status == 200, "{answer}");
-    headwater.start_daemon().await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

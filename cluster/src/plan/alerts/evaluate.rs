@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::Condition;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
+use crate::records::copies::StoreCopy;
 use crate::records::holds::{Hold, HoldCause};
 use crate::records::integrity::CheckKind;
 use crate::records::locks::StoreLocks;
@@ -174,6 +175,12 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     }
     found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));
     found.extend(state.locks.iter().filter_map(|locks| lock_expiring(locks, now_ms)));
+    found.extend(
+        state
+            .copies
+            .iter()
+            .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, now_ms)),
+    );
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -350,6 +357,27 @@ fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Trouble> {
     Some(Trouble {
         id: format!("lock_expiring:{}", locks.store),
         ..Trouble::new("lock_expiring", format!("store {}", locks.store), &text)
+    })
+}
+
+/// A copy has one alert, since most of its troubles concern all replica sets.
+fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds, now_ms: i64) -> Option<Trouble> {
+    let patience_ms = limits.problem_s as i64 * 1000;
+    let failure = copy
+        .problem
+        .clone()
+        .filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
+    let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
+    let why = failure
+        .map(|(_, why)| why)
+        .or_else(|| state.replica_sets.keys().find_map(lack))?;
+    Some(Trouble {
+        id: format!("copy_behind:{name}"),
+        ..Trouble::new(
+            "copy_behind",
+            format!("copy {name}"),
+            &format!("{why}. `headwater status` shows how far the copy reaches"),
+        )
     })
 }
 

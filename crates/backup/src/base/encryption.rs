@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_cluster::State;
 use headwater_model::{DeploymentName, ReplicaSetId, WrappedKey};
-use headwater_store::objects::{Objects, StoreError, tidied};
+use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::{DataKey, SealedObjects, record};
 use tokio::time::timeout;
 
@@ -44,19 +44,22 @@ impl Location {
         })
     }
 
-    /// Its objects; encrypted if the deployment is. Fails with [`StoreError::Locked`] without its master key.
-    pub async fn objects(&self, ctx: &NodeContext, purpose: Purpose) -> Result<Arc<dyn Objects>, StoreError> {
+    /// Its objects in a store; encrypted if the deployment is. Fails with [`StoreError::Locked`] without its master key.
+    pub async fn objects_in(
+        &self,
+        ctx: &NodeContext,
+        store: &Arc<dyn Objects>,
+        purpose: Purpose,
+    ) -> Result<Arc<dyn Objects>, StoreError> {
         let Some(wrapped) = &self.key else {
-            return Ok(ctx.objects.clone());
+            return Ok(store.clone());
         };
         let directory = self.id.deployment();
         let key = open(ctx, directory, wrapped).await?;
         if purpose == Purpose::Write {
-            record::store_wrapped(ctx.objects.as_ref(), directory, wrapped).await?;
-            let removed = record::remove_earlier(ctx.objects.as_ref(), directory, wrapped).await;
-            tidied("an earlier wrapping of a data key", removed);
+            record::replace(store.as_ref(), directory, wrapped).await?;
         }
-        Ok(sealed(ctx, ctx.objects.clone(), key))
+        Ok(sealed(ctx, store.clone(), key))
     }
 }
 

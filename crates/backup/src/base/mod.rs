@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod channels;
 pub mod context;
+pub mod copies;
 pub mod encryption;
 pub mod eras;
 pub mod error;

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 /// How long a repository is kept after it was opened. Its index only grows, so it is not kept longer for being used.
 const KEPT_FOR: Duration = Duration::from_secs(900);
 
-/// A deployment that is removed and added again has another data key.
-type Key = (ReplicaSetId, Option<DataKeyId>);
+/// The name of a copy, or `None` for the first store. A deployment that is removed and added again has another data key.
+type Key = (Option<String>, ReplicaSetId, Option<DataKeyId>);
 
 /// The repositories, the oldest first. Cheap to clone.
 #[derive(Clone, Default)]

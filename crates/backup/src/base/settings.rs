@@ -16,6 +16,7 @@ use headwater_store::pack::groom;
 use headwater_store::sealed::Keyring;
 
 use crate::base::channels::Channels;
+use crate::base::copies::CopyTarget;
 use crate::base::machine::Machine;
 use crate::base::metrics::Metrics;
 
@@ -50,6 +51,8 @@ pub struct Tuning {
     pub deletion_delay_s: Option<u64>,
     /// The buckets whose object locks are extended.
     pub locked_buckets: Vec<S3Bucket>,
+    /// The second copies.
+    pub copies: Vec<CopyTarget>,
     /// When packs are groomed.
     pub groom: GroomRules,
     /// Seconds between two rounds of maintenance, which trim the stored oplog and remove what nothing refers to.
@@ -107,6 +110,7 @@ impl Default for Tuning {
             merge: MergeSettings::default(),
             deletion_delay_s: None,
             locked_buckets: Vec::new(),
+            copies: Vec::new(),
             groom: GroomRules::default(),
             maintenance_seconds: 60,
             scrub_schedule: ScrubSchedule::default(),

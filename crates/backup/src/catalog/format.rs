@@ -15,7 +15,7 @@ use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_host::Entropy;
 use headwater_model::{DeploymentName, WrappedKey};
 use headwater_store::objects::StoreError;
-use headwater_store::sealed::{DataKey, format};
+use headwater_store::sealed::{DataKey, Keyring, format};
 use serde::{Deserialize, Serialize};
 
 /// A catalog as it is stored.
@@ -27,6 +27,22 @@ pub struct StoredCatalog {
     /// The parts that can be read only with a master key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sealed: BTreeMap<DeploymentName, Part>,
+}
+
+impl StoredCatalog {
+    /// Seals the parts of all encrypted deployments.
+    pub async fn seal(
+        catalog: &Catalog,
+        keyring: &Keyring,
+        entropy: &dyn Entropy,
+    ) -> Result<StoredCatalog, StoreError> {
+        let ((plain, encrypted), mut sealed) = (parted(catalog), BTreeMap::new());
+        for (name, (wrapped, pieces)) in encrypted {
+            let key = keyring.open(&name, &wrapped).await?;
+            sealed.insert(name.clone(), Part::seal(&name, &wrapped, &key, entropy, &pieces)?);
+        }
+        Ok(StoredCatalog { plain, sealed })
+    }
 }
 
 /// The part about one encrypted deployment.

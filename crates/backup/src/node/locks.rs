@@ -53,6 +53,7 @@ struct LockedStore {
     bucket: S3Bucket,
     record: StoreLocks,
     next_check: Instant,
+    next_attempt: Instant,
     /// The extension under way, and when it began.
     extension: Option<(Extension, i64)>,
 }
@@ -133,6 +134,7 @@ impl LockWork {
                     ..StoreLocks::default()
                 }),
                 next_check: Instant::now(),
+                next_attempt: Instant::now(),
                 extension: None,
             }
         });
@@ -145,7 +147,13 @@ impl LockWork {
     async fn tend(&mut self) -> Result<(), Refusal> {
         let mut outcome = Ok(());
         for store in &mut self.stores {
-            outcome = outcome.and(store.step(self.ctx.now_ms()).await);
+            let began = Instant::now();
+            if began >= store.next_attempt
+                && let Err(error) = store.step(self.ctx.now_ms()).await
+            {
+                // A bucket that times out gets a tenth of the time, so that the locks of the others are extended.
+                (store.next_attempt, outcome) = (began + began.elapsed() * 10, Err(error));
+            }
         }
         let records: Vec<_> = self.stores.iter().map(|store| store.record.clone()).collect();
         let state = self.ctx.control.state();
@@ -159,7 +167,14 @@ impl LockWork {
 impl Work for LockWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         Ok(match self.tend().await {
-            Ok(()) if self.stores.iter().any(|store| store.extension.is_some()) => NextStep::DONE,
+            Ok(())
+                if self
+                    .stores
+                    .iter()
+                    .any(|store| store.extension.is_some() && store.next_attempt <= Instant::now()) =>
+            {
+                NextStep::DONE
+            }
             Ok(()) => NextStep::After(PAUSE),
             Err(refusal) => NextStep::Retry(
                 PAUSE,

@@ -484,7 +484,12 @@ fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, los
     let named = record.recovery_image.as_ref();
     let whole = |image: &&ImageRef| image_there(Some(there), image).is_ok();
     let newest = || consistent(contents).into_iter().next_back();
-    match named.filter(whole).or_else(newest).filter(|image| image.at >= stored.0) {
+    let unbroken_from = contents.oplog_gaps.last().map_or(stored.0, |(_, until)| *until);
+    match named
+        .filter(whole)
+        .or_else(newest)
+        .filter(|image| image.at >= unbroken_from)
+    {
         Some(image) => ReplicaSet {
             recovery_image: Some(image.clone()),
             ..record.clone()

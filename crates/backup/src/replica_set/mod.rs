@@ -92,7 +92,7 @@ impl ReplicaSetContext {
         let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
         let condemned = condemned.unwrap_or_default();
         let location = Location::of(&state, &id)?;
-        let objects = location.objects(&ctx, Purpose::Write).await?;
+        let objects = location.objects_in(&ctx, &ctx.objects, Purpose::Write).await?;
         let settings = PackSettings {
             cache_bytes: ctx.tuning.block_cache_bytes,
             ..PackSettings::default()
@@ -111,8 +111,8 @@ impl ReplicaSetContext {
     /// Opens the repository for reading, as it is now, whichever node owns it.
     pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
         let location = Location::of(&ctx.control.state(), &id)?;
-        let objects = location.objects(&ctx, Purpose::Read).await?;
-        let key = (location.id.clone(), location.key.map(|wrapped| wrapped.key));
+        let objects = location.objects_in(&ctx, &ctx.objects, Purpose::Read).await?;
+        let key = (None, location.id.clone(), location.key.map(|wrapped| wrapped.key));
         let repository = ctx.readers.get_or(&ctx.host, key, || {
             Repository::open_to_read(objects, &ctx.host, &location.id)
         });

@@ -16,7 +16,16 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
         let image = snapshot.image.as_ref()?;
         Some((base_of(id, snapshot, image), image))
     });
-    let recovery_image = record.recovery_image.iter().filter(|_| record.phase == Phase::Complete);
+    // In a second copy the recovery image may be that of a checkpoint, which counts only at the checkpoint time.
+    let is_checkpoint = |image: &ImageRef| {
+        state
+            .snapshots_of(set)
+            .any(|(_, snapshot)| snapshot.checkpoint.is_some() && snapshot.image.as_ref() == Some(image))
+    };
+    let recovery_image = record
+        .recovery_image
+        .iter()
+        .filter(|image| record.phase == Phase::Complete && !is_checkpoint(image));
     let all = snapshots.chain(recovery_image.map(|image| (base(None, image), image)));
     let usable = all.filter_map(
         |(base, image)| match state.soundness(set, base.snapshot.as_ref(), image) {

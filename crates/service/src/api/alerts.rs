@@ -61,6 +61,7 @@ async fn status(request: Authorized) -> Answer<Status> {
     status.deployments.retain(|deployment| caller.covers(&deployment.name));
     status.alerts.retain(|text| caller.covers_subject(text));
     status.open_alerts.retain(|alert| caller.covers_subject(&alert.subject));
+    status.copies.retain(|_| caller.scope.is_empty());
     status.locks.retain(|_| caller.scope.is_empty());
     Ok(status)
 }

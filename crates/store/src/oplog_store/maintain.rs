@@ -6,6 +6,7 @@
 //! clean removes them. Reversed, entries would be missing. A manifest is made from the previous one and written with
 //! `put_new` under the next number: of two maintainers one wins, and the other has changed nothing that counts.
 
+use bytes::Bytes;
 use headwater_model::{Optime, limits};
 
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
@@ -48,6 +49,56 @@ pub struct Merged {
     pub bytes: u64,
 }
 
+/// Consecutive slices that become a segment.
+pub(super) struct SegmentBuilder {
+    previous: Optime,
+    end: ChainPosition,
+    frames: Vec<(Optime, Bytes)>,
+    keys: Option<(KeysOf, key_index::Builder)>,
+    /// The length of all frames.
+    pub bytes: u64,
+}
+
+impl SegmentBuilder {
+    pub fn new(start: ChainPosition, keys_of: Option<KeysOf>) -> SegmentBuilder {
+        SegmentBuilder {
+            previous: start.after,
+            end: start,
+            frames: Vec::new(),
+            keys: keys_of.map(|keys_of| (keys_of, key_index::Builder::default())),
+            bytes: 0,
+        }
+    }
+
+    /// Adds the next slice. Only the key index needs its entries.
+    pub fn add(&mut self, frame: Bytes, entries: &Bytes, end: ChainPosition) {
+        if let Some((keys_of, keys)) = &mut self.keys {
+            keys.add(&KeyHash::of_slice(entries, *keys_of));
+        }
+        self.bytes += frame.len() as u64;
+        self.frames.push((std::mem::replace(&mut self.end, end).after, frame));
+    }
+
+    /// The segment for the manifest of this number.
+    pub fn finish(self, number: u64) -> (SegmentRef, Bytes) {
+        let (key_index, pages) = self.keys.map(|(_, keys)| keys.finish()).unzip();
+        let bytes = segment::write(&self.frames, &key_index.unwrap_or_default(), self.end.after);
+        let segment = SegmentRef {
+            number,
+            previous: self.previous,
+            end: self.end,
+            size: bytes.len() as u64,
+            slices: self.frames.len() as u64,
+            follows_gap: false,
+            keys: pages.map(|pages| KeyIndexRef {
+                offset: self.bytes,
+                pages,
+            }),
+        };
+        (segment, bytes)
+    }
+}
+
 impl OplogStore {
     /// Merges the oldest unmerged slices into one segment, which is held in memory meanwhile. Call it again until it
     /// returns 0 slices.
@@ -80,13 +131,23 @@ impl OplogStore {
             slices: segment.slices,
             bytes: segment.size,
         };
+        let won = self.add_segment(manifest, segment, bytes).await?;
+        Ok(if won { merged } else { Merged::default() })
+    }
+
+    /// Stores a segment and the successor of `manifest`. Returns `false` if another maintainer was quicker.
+    pub(super) async fn add_segment(
+        &self,
+        mut manifest: Manifest,
+        segment: SegmentRef,
+        bytes: Bytes,
+    ) -> Result<bool, StoreError> {
         // The key says exactly which slices and version the segment has, so an existing object has the same content.
         self.objects.put(&self.segment_key(&segment), bytes).await?;
-        let mut next = manifest;
-        next.segments.push(segment);
-        let won = self.publish(next).await?;
+        manifest.segments.push(segment);
+        let won = self.publish(manifest).await?;
         self.clean().await?;
-        Ok(if won { merged } else { Merged::default() })
+        Ok(won)
     }
 
     /// Joins consecutive slices after the segments, verified and linked.
@@ -95,35 +156,24 @@ impl OplogStore {
         manifest: &Manifest,
         run: Vec<Optime>,
         keys_of: Option<KeysOf>,
-    ) -> Result<(SegmentRef, bytes::Bytes), StoreError> {
-        let mut keys = key_index::Builder::default();
-        let mut end = manifest.floor().clone();
-        let mut frames = Vec::with_capacity(run.len());
+    ) -> Result<(SegmentRef, Bytes), StoreError> {
+        let mut builder = SegmentBuilder::new(manifest.floor().clone(), keys_of);
         for previous in run {
             let opened = self.open_slice(previous).await?;
-            if previous != end.after || opened.header.previous_slice != end.slice {
-                return Err(self.broken(end.after, "its successor follows another slice"));
+            if previous != builder.end.after || opened.header.previous_slice != builder.end.slice {
+                return Err(self.broken(builder.end.after, "its successor follows another slice"));
             }
-            if let Some(keys_of) = keys_of {
-                let entries = opened.frame.payload().map_err(|e| self.broken(previous, e))?;
-                keys.add(&KeyHash::of_slice(&entries, keys_of));
-            }
-            end = opened.anchor();
-            frames.push((previous, opened.frame.bytes().clone()));
+            let entries = keys_of
+                .map(|_| opened.frame.payload())
+                .transpose()
+                .map_err(|e| self.broken(previous, e))?;
+            builder.add(
+                opened.frame.bytes().clone(),
+                &entries.unwrap_or_default(),
+                opened.anchor(),
+            );
         }
-        let (key_index, pages) = keys_of.map(|_| keys.finish()).unzip();
-        let offset = frames.iter().map(|(_, frame)| frame.len() as u64).sum();
-        let bytes = segment::write(&frames, &key_index.unwrap_or_default(), end.after);
-        let segment = SegmentRef {
-            number: manifest.number + 1,
-            previous: manifest.floor().after,
-            end,
-            size: bytes.len() as u64,
-            slices: frames.len() as u64,
-            follows_gap: false,
-            keys: pages.map(|pages| KeyIndexRef { offset, pages }),
-        };
-        Ok((segment, bytes))
+        Ok(builder.finish(manifest.number + 1))
     }
 
     /// Removes whole slices and segments before `keep_after`; every entry after it stays stored. Returns where the

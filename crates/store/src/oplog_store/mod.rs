@@ -10,6 +10,7 @@
 //! ([`freed`]).
 
 mod append;
+mod copy;
 mod freed;
 pub mod index;
 mod key_index;
@@ -104,27 +105,36 @@ impl OplogStore {
     pub async fn begin(&self, start: Optime) -> Result<(), StoreError> {
         let _one_at_a_time = self.appending.lock().await;
         self.refresh().await?;
+        self.begin_at(
+            start,
+            ChainPosition {
+                after: start,
+                slice: String::new(),
+            },
+        )
+        .await
+    }
+
+    /// Writes the first manifest unless one is known. The stored entries begin at `start`, which is later than `origin` in a copy.
+    async fn begin_at(&self, origin: Optime, start: ChainPosition) -> Result<(), StoreError> {
         if self.index().is_none() {
             let first = Manifest {
                 number: 0,
                 replica_set: self.replica_set.clone(),
                 incarnation: self.incarnation,
-                origin: start,
-                start: ChainPosition {
-                    after: start,
-                    slice: String::new(),
-                },
+                origin,
+                start,
                 segments: Vec::new(),
             };
             let key = keys::manifest(&self.folder, 0);
             self.objects.put_new(&key, json_record::seal(MANIFEST, &first)?).await?;
             self.refresh().await?;
         }
-        let origin = self.read_index(|index| index.manifest.origin)?;
-        if origin == start {
+        let known = self.read_index(|index| index.manifest.origin)?;
+        if known == origin {
             return Ok(());
         }
-        let detail = format!("the oplog begins after {origin}, not after {start}: start a new incarnation");
+        let detail = format!("the oplog begins after {known}, not after {origin}: start a new incarnation");
         Err(StoreError::refused(&self.folder, detail))
     }
 

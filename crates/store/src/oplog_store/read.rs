@@ -36,7 +36,7 @@ pub struct OplogSlice {
     /// Its checksum in hexadecimal.
     pub checksum: String,
     /// Its stored bytes.
-    pub stored_bytes: u64,
+    pub frame: Bytes,
 }
 
 impl OplogSlice {
@@ -307,7 +307,7 @@ impl OplogStore {
         Ok(OplogSlice {
             payload: opened.frame.payload().map_err(|e| self.broken(step.previous, e))?,
             checksum: hex::encode(opened.frame.checksum()),
-            stored_bytes: opened.frame.bytes().len() as u64,
+            frame: opened.frame.bytes().clone(),
             header: opened.header,
         })
     }

@@ -197,7 +197,7 @@ impl Walk {
             key,
             last: slice.header.last,
             entries: u64::from(slice.header.count),
-            bytes: slice.stored_bytes,
+            bytes: slice.frame.len() as u64,
         })
     }
 

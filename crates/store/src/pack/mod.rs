@@ -22,6 +22,7 @@ mod repair;
 mod state;
 mod stats;
 mod table;
+mod transfer;
 mod verify;
 mod write;
 

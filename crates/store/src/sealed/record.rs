@@ -11,7 +11,7 @@ use headwater_model::{DataKeyId, DeploymentName, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
-use crate::objects::{Objects, Put, StoreError};
+use crate::objects::{Objects, Put, StoreError, tidied};
 
 const KIND: &str = "data-key";
 
@@ -53,6 +53,20 @@ pub async fn store_wrapped(
         // The stored record differs. The control state decides which key is right.
         objects.put(&own, sealed).await?;
     }
+    Ok(())
+}
+
+/// Stores this wrapping of a data key, and removes the earlier ones if the store allows it.
+pub async fn replace(
+    objects: &dyn Objects,
+    deployment: &DeploymentName,
+    wrapped: &WrappedKey,
+) -> Result<(), StoreError> {
+    store_wrapped(objects, deployment, wrapped).await?;
+    tidied(
+        "an earlier wrapping of a data key",
+        remove_earlier(objects, deployment, wrapped).await,
+    );
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Damage counts only if the control state of that moment still names something that needs the object.
 //!
-//! - **Repair.** Blocks that are in memory, in another pack, or readable in their place are written again. Then the
+//! - **Repair.** Blocks that are in memory, in another pack or a second copy, or readable in their place are written again. Then the
 //!   damaged pack is condemned and deleted. If an image needs a lost block, the pack stays, and no groom touches it. A
 //!   pack with an unreadable index is deleted if no image misses a block.
 //! - **Copies.** If a block is stored twice, it is read from where it was written last, since that copy was made from
@@ -29,6 +29,7 @@ use headwater_model::{BlockId, Phase, SnapshotId, limits};
 use headwater_store::blocks::Blocks;
 
 use super::finding::Finding;
+use super::from_copies::heal_blocks;
 use super::living::living_images;
 use crate::base::encryption::key_of;
 use crate::base::submit::submit;
@@ -156,13 +157,18 @@ async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<O
         "a damaged pack is repaired as far as possible"
     );
     finding.lost = store.repair(&plan).await?;
+    let healed = heal_blocks(set, &finding.lost).await;
+    if healed > 0 {
+        finding.lost = store.repair(&store.plan_repair(&plan.pack).await?).await?;
+    }
     if finding.lost.is_empty() {
         remove(set, &plan.pack).await?;
     }
     Ok(finding.lost.is_empty().then(|| {
         let (memory, packs) = (plan.in_memory.len(), plan.elsewhere.len());
+        let copied = if healed > 0 { format!(" {healed} in a second copy,") } else { String::new() };
         format!(
-            "repaired: {memory} blocks were in memory, {packs} in other packs, the others were moved; nothing is lost"
+            "repaired: {memory} blocks were in memory, {packs} in other packs,{copied} the others were moved; nothing is lost"
         )
     }))
 }

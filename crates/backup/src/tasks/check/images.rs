@@ -13,6 +13,7 @@ use headwater_store::objects::StoreError;
 
 use super::damage::repair_or_record;
 use super::finding::{Finding, LOST_PACK};
+use super::from_copies::{heal_blocks, heal_manifest};
 use super::living::{ImageUser, living_images};
 use super::run::Run;
 use crate::base::work::Fault;
@@ -24,10 +25,28 @@ const RECOVERY_IMAGES_MOST: u32 = 3;
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
     pub async fn images(&mut self) -> Result<(), Fault> {
-        for finding in self.block_findings().await? {
+        let (store, before) = (self.set.repository.blocks().clone(), self.standing.counts);
+        // The blocks of a known pack are healed with that pack. A node that returns may show that its children are lost too.
+        let findings = loop {
+            let findings = self.block_findings().await?;
+            let lost = findings.iter().flat_map(|finding| &finding.lost).copied();
+            match heal_blocks(&self.set, &lost.filter(|id| !store.contains(*id)).collect()).await {
+                0 => break findings,
+                count => self.healed(&format!("{count} blocks")),
+            }
+            self.standing.counts = before;
+        };
+        for finding in findings {
             self.find(finding).await?;
         }
         Ok(())
+    }
+
+    fn healed(&mut self, what: &str) {
+        let text = format!("the store had lost {what}; repaired from a second copy");
+        tracing::error!("damage, repaired: {text}");
+        self.standing.repaired += 1;
+        self.standing.findings.push(text);
     }
 
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
@@ -132,7 +151,14 @@ impl Run {
 
     /// Reads the manifest of an image, and compares it with the control state.
     async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, Fault> {
-        let read = manifest(&self.set, name.0, &name.1).await;
+        let mut read = manifest(&self.set, name.0, &name.1).await;
+        if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
+            && living_images(&*self.state()?, &self.set.id).contains_key(name)
+            && let Some(manifest) = heal_manifest(&self.set, name.0, &name.1).await?
+        {
+            self.healed(&format!("the manifest of image {}", name.1));
+            read = Ok(manifest);
+        }
         let decoded = match read {
             Ok(bytes) => Image::decode(&bytes).map_err(|error| error.to_string()),
             Err(StoreError::Damaged { detail, .. }) => Err(detail),

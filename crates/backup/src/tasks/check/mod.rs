@@ -10,6 +10,7 @@
 
 mod damage;
 mod finding;
+mod from_copies;
 mod images;
 mod living;
 mod objects;

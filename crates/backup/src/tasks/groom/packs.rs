@@ -17,9 +17,8 @@ use std::time::Duration;
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
 use headwater_cluster::{Command, GroomReport, ReplicaSet};
 use headwater_head::Image;
-use headwater_head::live_blocks::{LiveBlockMarker, visit};
-use headwater_model::{BlockId, Phase, Ts, limits};
-use headwater_store::objects::StoreError;
+use headwater_head::live_blocks::visit;
+use headwater_model::{Phase, Ts, limits};
 use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
@@ -35,18 +34,6 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// The pause before the head is asked again: its shortest back-off.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-struct Account<'a>(&'a LiveBlockScan);
-
-impl LiveBlockMarker for Account<'_> {
-    fn leaf(&mut self, id: BlockId) -> Result<(), StoreError> {
-        self.0.mark(id)
-    }
-
-    fn node(&mut self, id: BlockId) -> Result<bool, StoreError> {
-        self.0.enter(id)
-    }
-}
-
 /// Grooms the packs, and records in `report` what was found and done, also if it fails. Any error ends the groom: a
 /// block that is not known to be dead stays.
 pub async fn groom(
@@ -58,14 +45,15 @@ pub async fn groom(
 ) -> Result<(), Fault> {
     let store = set.repository.blocks();
     let live_bytes = store.begin_live_scan();
-    let live_bytes = live_bytes.ok_or_else(|| Fault::Retry("another count of live blocks is running".to_owned()))?;
+    let mut live_bytes =
+        live_bytes.ok_or_else(|| Fault::Retry("another count of live blocks is running".to_owned()))?;
     // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
     if set.record()?.1.phase != Phase::Complete {
         return Err(Fault::Retry("a new initial sync has begun".to_owned()));
     }
     // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
     let head = image_of_head(set, head).await?;
-    mark(set, &live_bytes).await?;
+    mark(set, &mut live_bytes).await?;
     let _no_head = match head {
         HeadSeen::Image(written) => {
             // This image is never published.
@@ -141,7 +129,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
 }
 
 /// Marks every block that images refer to as live.
-async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &LiveBlockScan) -> Result<(), Fault> {
+async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> Result<(), Fault> {
     // List the store first, then read the control state. An image that is published in between is then in one of the
     // two, or younger than the count.
     let mut images: BTreeSet<_> = listed(set).await?;
@@ -150,7 +138,7 @@ async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &LiveBlockScan) -> Resul
     let blocks = blocks(set);
     for (incarnation, name) in images {
         let image = Image::decode(&manifest(set, incarnation, &name).await?)?;
-        visit(&blocks, &image, &mut Account(live_bytes)).await?;
+        visit(&blocks, &image, live_bytes).await?;
     }
     Ok(())
 }

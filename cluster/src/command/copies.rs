@@ -1,0 +1,33 @@
+//! The commands of second copies.
+
+use std::collections::BTreeMap;
+
+use headwater_model::{Epoch, ReplicaSetId};
+use serde::{Deserialize, Serialize};
+
+use crate::records::copies::Reach;
+
+/// A change of what is known of the second copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum CopyCommand {
+    /// Makes the records match the leader's settings. A copy keeps its record as long as its name and its store.
+    Configure {
+        /// The store and the interval of each, by name.
+        copies: BTreeMap<String, (String, u64)>,
+        now_ms: i64,
+    },
+    /// Gives out an epoch, with which the leader fences former writers of a copy. Rejected unless it is the next one.
+    TakeEpoch(Epoch),
+    /// Records whether the store of a copy can be used.
+    SetProblem {
+        copy: String,
+        problem: Option<(i64, String)>,
+    },
+    /// Records what a copy has of a replica set; `None` once it has left the copy.
+    SetReach {
+        copy: String,
+        set: ReplicaSetId,
+        reach: Option<Box<Reach>>,
+    },
+}

@@ -1,0 +1,68 @@
+//! What the second copies still need from the first store, and whether they keep up.
+
+use headwater_model::limits::{COPY_AWAITED_MS, COPY_LAG_MAX_MS, COPY_SNAPSHOT_LAG_MAX_MS};
+use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
+
+use crate::records::copies::{Reach, StoreCopy, rank};
+use crate::records::snapshots::Snapshot;
+use crate::state::State;
+use crate::times::rfc3339;
+
+impl StoreCopy {
+    /// What it has of a replica set.
+    pub fn reach(&self, state: &State, set: &ReplicaSetId) -> Option<&Reach> {
+        self.sets.get(&set.within(state.directory_of(set.deployment())?))
+    }
+
+    /// Why it is behind the first store with a replica set. A failure counts once it has lasted `patience_ms`.
+    pub fn lack(&self, state: &State, set: &ReplicaSetId, patience_ms: i64, now_ms: i64) -> Option<String> {
+        let reach = self.reach(state, set).cloned().unwrap_or_default();
+        let failure = reach.problem.filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
+        if let Some(why) = reach.damage.or(failure.map(|(_, why)| why)) {
+            return Some(why);
+        }
+        let waiting = state
+            .snapshots_of(set)
+            .filter(|((_, id), snapshot)| rank(id, snapshot) > reach.newest);
+        let waits_since_ms = waiting.filter_map(|(_, snapshot)| snapshot.completed_ms).min();
+        let waits_since_ms = waits_since_ms.map(|since_ms| since_ms.max(self.added_ms));
+        // A time in the future counts too, so that a clock that was set back hides no lag.
+        if (now_ms - reach.current_ms.or(waits_since_ms)?).abs() > self.interval_s as i64 * 1000 + COPY_LAG_MAX_MS {
+            return Some(match reach.restorable_to {
+                Some(to) => format!(
+                    "nothing after {} is copied yet",
+                    rfc3339(i64::from(to.seconds()) * 1000)
+                ),
+                None => "its first snapshot is not copied yet".to_owned(),
+            });
+        }
+        let since_ms = waits_since_ms.filter(|since_ms| now_ms - since_ms > COPY_SNAPSHOT_LAG_MAX_MS)?;
+        Some(format!("the snapshots since {} are not copied yet", rfc3339(since_ms)))
+    }
+}
+
+/// Whether the first store keeps a snapshot for a copy.
+pub(crate) fn awaits_snapshot(state: &State, set: &ReplicaSetId, id: &SnapshotId, now_ms: i64) -> bool {
+    let is_awaited = |snapshot: &Snapshot| {
+        let newest = |copy: &StoreCopy| copy.reach(state, set)?.newest.clone();
+        snapshot
+            .completed_ms
+            .is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < COPY_AWAITED_MS)
+            && state.copies.values().any(|copy| rank(id, snapshot) > newest(copy))
+    };
+    state.snapshots.get(&(set.clone(), id.clone())).is_some_and(is_awaited)
+}
+
+/// The position after which the first store keeps the oplog of an incarnation for a copy.
+pub(crate) fn awaits_oplog(state: &State, set: &ReplicaSetId, incarnation: Incarnation, now_ms: i64) -> Option<Optime> {
+    let ends = state
+        .copies
+        .values()
+        .filter_map(|copy| match copy.reach(state, set).and_then(|reach| reach.oplog) {
+            Some((of, _)) if of > incarnation => None,
+            Some((of, end)) if of == incarnation => Some(end),
+            _ => Some(Optime::ZERO),
+        });
+    let oldest_s = u32::try_from(now_ms.saturating_sub(COPY_AWAITED_MS) / 1000).unwrap_or(0);
+    Some(ends.min()?.max(Optime::new(Ts::new(oldest_s, 0), 0)))
+}

@@ -1,0 +1,52 @@
+//! How far each second copy reaches. What a copy contains is in its own catalog.
+
+use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
+use serde::{Deserialize, Serialize};
+
+use super::snapshots::Snapshot;
+use crate::persistent_map::PersistentMap;
+
+/// One entry of the setting `store.copies`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreCopy {
+    /// Its URI without secrets.
+    pub store: String,
+    /// Seconds between two transfers of oplog.
+    pub interval_s: u64,
+    /// When it was added, milliseconds since 1970.
+    pub added_ms: i64,
+    /// Since when, and why, the store cannot be used.
+    pub problem: Option<(i64, String)>,
+    /// Its replica sets, each within the directory of its deployment.
+    pub sets: PersistentMap<ReplicaSetId, Reach>,
+}
+
+/// The order in which the snapshots of a replica set are copied.
+pub type Rank = (Incarnation, Optime, SnapshotId);
+
+/// The rank of a snapshot; `None` until it is complete.
+pub fn rank(id: &SnapshotId, snapshot: &Snapshot) -> Option<Rank> {
+    let image = snapshot.image.as_ref()?;
+    Some((image.incarnation, image.at, id.clone()))
+}
+
+/// What a copy has of one replica set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reach {
+    /// The number of its snapshots.
+    pub snapshots: u64,
+    /// The newest one.
+    pub newest: Option<Rank>,
+    /// The end of its oplog.
+    pub oplog: Option<(Incarnation, Optime)>,
+    /// The newest point in time that can be restored.
+    pub restorable_to: Option<Ts>,
+    /// What the first store could restore at this time, the copy can too. Milliseconds since 1970.
+    pub current_ms: Option<i64>,
+    /// When it was last scrubbed and groomed.
+    pub maintained_ms: Option<i64>,
+    /// The damage that was found then, and that the first store could not heal.
+    pub damage: Option<String>,
+    /// Since when, and why, some work fails.
+    pub problem: Option<(i64, String)>,
+}

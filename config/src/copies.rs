@@ -1,0 +1,170 @@
+//! The setting `store.copies`: a list in the settings file, and the same YAML as the text of its variable.
+
+use headwater_model::{DeploymentName, StoreUri, limits, redact, written};
+use serde::{Deserialize, Serialize};
+
+use crate::quantity::{days, hours, months, weeks};
+use crate::settings::{on_or_off, time_between};
+
+/// With this interval, the oplog is in a copy within five minutes even if one transfer fails.
+const DEFAULT_INTERVAL: &str = "2m";
+
+/// A second copy of all backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopySettings {
+    /// Its name in status, alerts and metrics.
+    pub name: String,
+    /// Its store.
+    pub uri: StoreUri,
+    /// How long it keeps backups; what is not set is as for a new deployment.
+    pub retention: Tiers<u32>,
+    /// Seconds between two transfers of oplog.
+    pub interval_seconds: u64,
+    /// Whether its object locks are extended.
+    pub extend_locks: bool,
+}
+
+/// A retention, with the names and units of `headwater schedule set`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Tiers<T> {
+    /// Days for every snapshot.
+    pub base: Option<T>,
+    /// Days for the first snapshot of a day.
+    pub daily: Option<T>,
+    /// Weeks for the first of a week.
+    pub weekly: Option<T>,
+    /// Months for the first of a month.
+    pub monthly: Option<T>,
+    /// Hours of the point-in-time window.
+    pub window: Option<T>,
+}
+
+/// An entry as it was written.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct WrittenCopy {
+    /// Its name.
+    pub name: String,
+    /// Its URI, with secrets.
+    pub uri: String,
+    retention: Option<Tiers<String>>,
+    interval: Option<String>,
+    extend_locks: Option<String>,
+}
+
+/// The entries in the text of the setting.
+pub fn written_copies(text: &str) -> Result<Vec<WrittenCopy>, String> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+    serde_saphyr::from_str(text).map_err(|e| redact::text(&e.without_snippet().to_string()))
+}
+
+/// Reads and checks the setting.
+pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
+    let mut all: Vec<CopySettings> = Vec::new();
+    for (number, entry) in (1..).zip(written_copies(text)?) {
+        let copy = checked(entry).map_err(|fault| format!("entry {number}: {fault}"))?;
+        if all.iter().any(|other| other.name == copy.name || other.uri == copy.uri) {
+            return Err(format!("entry {number} has the name or the store of an earlier one"));
+        }
+        all.push(copy);
+    }
+    match all.len() {
+        ..=limits::COPIES_MAX => Ok(all),
+        count => Err(format!(
+            "there are {count} copies, and the limit is {}",
+            limits::COPIES_MAX
+        )),
+    }
+}
+
+fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
+    let name = DeploymentName::new(written::value(&entry.name));
+    let name = name.map_err(|_| "its name must be like that of a deployment, such as vault or site-2")?;
+    let uri: StoreUri = written::value(&entry.uri).parse()?;
+    if matches!(uri, StoreUri::Mongodb(_)) || uri.as_of().is_some() {
+        return Err("its uri must be a directory, or a bucket without asOf".to_owned());
+    }
+    let extend_locks = on_or_off(entry.extend_locks.as_deref().unwrap_or("off"))?;
+    if extend_locks && !matches!(uri, StoreUri::S3(_)) {
+        return Err(format!(
+            "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn extendLocks off"
+        ));
+    }
+    let tiers = entry.retention.unwrap_or_default();
+    Ok(CopySettings {
+        name: name.to_string(),
+        uri,
+        retention: Tiers {
+            base: tiers.base.as_deref().map(days).transpose()?,
+            daily: tiers.daily.as_deref().map(days).transpose()?,
+            weekly: tiers.weekly.as_deref().map(weeks).transpose()?,
+            monthly: tiers.monthly.as_deref().map(months).transpose()?,
+            window: tiers.window.as_deref().map(hours).transpose()?,
+        },
+        interval_seconds: time_between(entry.interval.as_deref().unwrap_or(DEFAULT_INTERVAL), "1s", "1h")? / 1000,
+        extend_locks,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Settings, Sources};
+
+    fn from_file(text: &str) -> Result<Vec<CopySettings>, String> {
+        let sources = Sources {
+            flags: vec![],
+            env: &|_| None,
+            file: Some(("h.yaml", text)),
+        };
+        Settings::resolve(&sources)
+            .map(|settings| settings.copies)
+            .map_err(|e| e.to_string())
+    }
+
+    #[test]
+    fn the_file_and_the_variable_take_the_same_list() {
+        let file = "store:\n  copies:\n    - name: vault\n      uri: s3://vault/prod\n      extendLocks: on\n      \
+                    retention: {daily: 30, monthly: 13mo, window: 3d}\n";
+        let variable = "[{name: vault, uri: 's3://vault/prod', extendLocks: true, retention: {daily: 30d, monthly: 13, window: 72}}]";
+        let read = from_file(file).unwrap();
+        assert_eq!(
+            (
+                read[0].retention.window,
+                read[0].retention.base,
+                read[0].interval_seconds
+            ),
+            (Some(72), None, 120)
+        );
+        assert_eq!(read, copies(variable).unwrap());
+        assert_eq!(read, from_file(&file.replace('\n', "\r\n")).unwrap());
+        assert_eq!(from_file("store:\n  copies:\n"), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_mistake_is_named_without_the_secret() {
+        for (list, named) in [
+            ("[{name: a, url: 's3://k:hush@vault/p'}]", "url"),
+            ("[{uri: 's3://k:hush@vault/p'}]", "name"),
+            ("[{name: 's3://k:hush@vault/p', uri: 'file:/a'}]", "its name"),
+            ("s3://k:hush@vault/p", "sequence"),
+            ("[{name: a, uri: 'mongodb://k:hush@h/d'}]", "a directory"),
+            ("[{name: a, uri: 'file:/a', extendLocks: on}]", "cannot lock"),
+            (
+                "[{name: a, uri: 'file:/a', retention: {daily: 36h}}]",
+                "whole number of days",
+            ),
+            ("[{name: a, uri: 'file:/a'}, {name: b, uri: 'file:/a'}]", "earlier one"),
+        ] {
+            for error in [
+                from_file(&format!("store:\n  copies: {list}\n")).unwrap_err(),
+                copies(list).unwrap_err(),
+            ] {
+                assert!(error.contains(named) && !error.contains("hush"), "{list}: {error}");
+            }
+        }
+    }
+}

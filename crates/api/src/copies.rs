@@ -1,0 +1,27 @@
+//! The second copies, as users see them.
+
+use headwater_cluster::State;
+use headwater_cluster::copies::StoreCopy;
+use headwater_model::ReplicaSetId;
+use headwater_protocol::copies::{CopiedSet, CopyView};
+
+/// Every copy, with what it has of every replica set.
+pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
+    let of_set = |copy: &StoreCopy, set: &ReplicaSetId| {
+        let reach = copy.reach(state, set).cloned().unwrap_or_default();
+        CopiedSet {
+            name: set.clone(),
+            snapshots: reach.snapshots,
+            last_snapshot: reach.newest.map(|(.., id)| id),
+            restorable_to: reach.restorable_to.map(Into::into),
+            problem: copy.lack(state, set, 0, now_ms),
+        }
+    };
+    let view = |(name, copy): (&String, &StoreCopy)| CopyView {
+        name: name.clone(),
+        store: copy.store.clone(),
+        problem: copy.problem.clone().map(|(_, why)| why),
+        replica_sets: state.replica_sets.keys().map(|set| of_set(copy, set)).collect(),
+    };
+    state.copies.iter().map(view).collect()
+}

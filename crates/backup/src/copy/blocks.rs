@@ -1,0 +1,175 @@
+//! The blocks and images of one replica set in a copy: they are added, scrubbed and groomed.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headwater_cluster::ImageRef;
+use headwater_cluster::grooms::PACKS_PER_COMMAND;
+use headwater_head::live_blocks::{LiveBlockMarker, visit};
+use headwater_head::{HeadError, Image};
+use headwater_model::{BlockId, Incarnation, limits};
+use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
+use headwater_store::pack::PackStore;
+use headwater_store::pack::groom::{self, Thresholds};
+use headwater_store::repository::Repository;
+
+/// Collects the blocks that a store lacks. Looking a block up also marks it as live for a running scan.
+struct Missing<'a> {
+    store: &'a PackStore,
+    ids: Vec<BlockId>,
+}
+
+impl LiveBlockMarker for Missing<'_> {
+    fn leaf(&mut self, id: BlockId) -> Result<(), StoreError> {
+        self.ids.extend((!self.store.contains(id)).then_some(id));
+        Ok(())
+    }
+
+    /// After an interruption a node may be there without its children.
+    fn node(&mut self, id: BlockId) -> Result<bool, StoreError> {
+        self.leaf(id).map(|()| true)
+    }
+}
+
+/// Whether an error is about the stored bytes, so that repeating the request does not help.
+pub fn is_damage(error: &HeadError) -> bool {
+    match error {
+        HeadError::Store(error) => matches!(error, StoreError::Damaged { .. } | StoreError::NotFound(_)),
+        _ => true,
+    }
+}
+
+/// A replica set in both stores. The copy is opened for writing, under an epoch of its own.
+pub struct Pair {
+    pub first: Repository,
+    pub copy: Repository,
+}
+
+/// The result of maintenance.
+#[derive(Default)]
+pub struct Maintained {
+    /// Packs whose live blocks are durable elsewhere. They may be deleted once a catalog has condemned them.
+    pub condemned: Vec<String>,
+    /// What stays damaged.
+    pub damage: Option<String>,
+}
+
+impl Pair {
+    /// Copies the blocks of an image that the copy lacks, and then its manifest.
+    pub async fn transfer(&self, image: &ImageRef) -> Result<(), HeadError> {
+        let manifest = self.first.images(image.incarnation).get(&image.name).await?;
+        let source: Arc<dyn Blocks> = self.first.blocks().clone();
+        let mut missing = Missing {
+            store: self.copy.blocks(),
+            ids: Vec::new(),
+        };
+        visit(&source, &Image::decode(&manifest)?, &mut missing).await?;
+        // The visit goes from the last key to the first, and restores read the other way.
+        missing.ids.reverse();
+        if let Some(id) = self
+            .copy
+            .blocks()
+            .take_from(self.first.blocks(), &missing.ids)
+            .await?
+            .first()
+        {
+            return Err(StoreError::damaged(&format!("block {id}"), "the first store has lost it").into());
+        }
+        Ok(self
+            .copy
+            .images(image.incarnation)
+            .replace(&image.name, &manifest)
+            .await?)
+    }
+
+    /// Reads the packs whose turn is on one of these days, in a cycle of `cycle_days`. Returns the damaged ones, whose blocks
+    /// are then in other packs as far as either store has them.
+    pub async fn scrub(&self, days: Range<u64>, cycle_days: u64) -> Result<Vec<String>, StoreError> {
+        let (store, mut damaged) = (self.copy.blocks(), Vec::new());
+        let turns: BTreeSet<u64> = days.take(cycle_days as usize).map(|day| day % cycle_days).collect();
+        let unreadable = store.damaged_packs();
+        for pack in store
+            .packs()
+            .await?
+            .into_iter()
+            .filter(|pack| !unreadable.contains(&pack.key))
+        {
+            let turn = pack.key.bytes().map(u64::from).sum::<u64>().checked_rem(cycle_days);
+            if !turn.is_some_and(|turn| turns.contains(&turn))
+                || store
+                    .verify_pack(&pack.key)
+                    .await?
+                    .is_none_or(|verdict| verdict.is_sound())
+            {
+                continue;
+            }
+            tracing::warn!(
+                pack = pack.key,
+                "a pack of a copy is damaged, and is healed from the first store"
+            );
+            let lost = Vec::from_iter(store.repair(&store.plan_repair(&pack.key).await?).await?);
+            store.give_up(&store.take_from(self.first.blocks(), &lost).await?);
+            if store.repair(&store.plan_repair(&pack.key).await?).await?.is_empty() {
+                damaged.push(pack.key);
+            }
+        }
+        Ok(damaged)
+    }
+
+    async fn mark(&self, image: &ImageRef, marks: &mut dyn LiveBlockMarker) -> Result<(), HeadError> {
+        let manifest = self.copy.images(image.incarnation).get(&image.name).await?;
+        let blocks: Arc<dyn Blocks> = self.copy.blocks().clone();
+        visit(&blocks, &Image::decode(&manifest)?, marks).await
+    }
+
+    /// Completes the images of the published catalog from the first store, deletes all others, and empties the packs that are
+    /// mostly dead. While an image stays damaged, no block is known to be dead.
+    pub async fn groom(&self, images: &[ImageRef], thresholds: Thresholds) -> Result<Maintained, HeadError> {
+        let (store, mut done) = (self.copy.blocks(), Maintained::default());
+        let Some(mut scan) = store.begin_live_scan() else {
+            return Ok(done);
+        };
+        for image in images {
+            let marked = match self.mark(image, &mut scan).await {
+                Err(error) if is_damage(&error) => self
+                    .transfer(image)
+                    .await
+                    .map_err(|other| if is_damage(&other) { error } else { other }),
+                marked => marked,
+            };
+            match marked {
+                Err(error) if is_damage(&error) => {
+                    done.damage = Some(format!("its snapshot at {} is damaged: {error}", image.at.ts))
+                }
+                marked => marked?,
+            }
+        }
+        for incarnation in (1..=images.iter().map(|image| image.incarnation.0).max().unwrap_or(0)).map(Incarnation) {
+            let stored = self.copy.images(incarnation);
+            // An image that the first store has may yet be copied under the same name, which a late deletion would hit.
+            let (listed, of_first) = (stored.list().await?, self.first.images(incarnation).list().await?);
+            for name in listed
+                .iter()
+                .filter(|name| !of_first.contains(name) && images.iter().all(|image| image.name != **name))
+            {
+                stored.delete(name).await?;
+            }
+        }
+        if done.damage.is_some() {
+            return Ok(done);
+        }
+        done.condemned = store.damaged_packs();
+        let plan = groom::plan(&scan.weigh().await?, thresholds);
+        for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
+            match scan.condemn(&batch).await {
+                // The packs so far make room for the next groom.
+                Err(StoreError::Full(_)) if !done.condemned.is_empty() => break,
+                moved => _ = moved?,
+            }
+            done.condemned.extend(batch.into_iter().map(|pack| pack.key));
+        }
+        Ok(done)
+    }
+}

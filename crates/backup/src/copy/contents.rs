@@ -1,0 +1,329 @@
+//! Decides what a copy contains. Pure.
+//!
+//! The contents of a store have the form of a control state, so that the planners of retention serve the copy too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_cluster::catalog::{Catalog, CatalogEntry, add_pieces, forget, pieces_of};
+use headwater_cluster::copies::{Rank, rank};
+use headwater_cluster::trash::{Item, Remains};
+use headwater_cluster::{ImageRef, ReplicaSet, Retention, Snapshot, State, checkpoints, retention};
+use headwater_model::{DeploymentName, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, limits};
+use headwater_restore::plan::ContiguousRange;
+
+use crate::restores::undamaged;
+
+/// The backups in a store.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    /// Each deployment has the name of its directory here.
+    pub state: State,
+    /// The names that users know, by directory.
+    names: BTreeMap<DeploymentName, DeploymentName>,
+}
+
+/// A snapshot of a replica set, or those of all members of a checkpoint. It enters a copy as a whole.
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub id: SnapshotId,
+    pub members: BTreeMap<ReplicaSetId, Snapshot>,
+}
+
+impl Contents {
+    /// The contents of the first store. What is in the trash counts as not deleted, but a removed deployment has no name.
+    pub fn of_first(state: &State) -> Contents {
+        let mut first = Contents::default();
+        first.add(
+            Catalog::of(state)
+                .pieces
+                .into_iter()
+                .filter(|piece| !matches!(piece, CatalogEntry::Trash { .. }))
+                .collect(),
+        );
+        // A snapshot may have been released before it was deleted.
+        for entry in state.trash.values().rev() {
+            let (directory, state) = (&entry.directory, &mut first.state);
+            let sets: Vec<_> = state.sets_of(directory).cloned().collect();
+            match &entry.item {
+                Item::Deployment(_) => _ = first.names.remove(directory),
+                Item::Snapshot { id, members } => {
+                    for (set, snapshot) in sets.iter().filter_map(|set| Some((set, members.get(set.set())?))) {
+                        state.snapshots.insert((set.clone(), id.clone()), snapshot.clone());
+                    }
+                }
+                Item::Expiry { id, keep, .. } => {
+                    for set in sets {
+                        state
+                            .snapshots
+                            .get_mut(&(set, id.clone()))
+                            .into_iter()
+                            .for_each(|known| known.keep |= keep);
+                    }
+                }
+                Item::Hold { number, hold } => {
+                    _ = state
+                        .holds
+                        .entry(directory.clone())
+                        .or_default()
+                        .all
+                        .insert(*number, hold.clone())
+                }
+                Item::Window { .. } => {}
+            }
+        }
+        first
+    }
+
+    /// Adds pieces of a catalog.
+    pub fn add(&mut self, pieces: Vec<CatalogEntry>) {
+        for piece in &pieces {
+            match piece {
+                CatalogEntry::Deployment { name, .. } => {
+                    _ = self.names.entry(name.clone()).or_insert_with(|| name.clone())
+                }
+                CatalogEntry::Named { directory, name } => _ = self.names.insert(directory.clone(), name.clone()),
+                _ => {}
+            }
+        }
+        add_pieces(&mut self.state, pieces);
+    }
+
+    /// The catalog of a copy.
+    pub fn catalog(&self) -> Catalog {
+        let mut catalog = Catalog::of(&self.state);
+        let named = self.names.iter().filter(|(directory, name)| directory != name);
+        catalog
+            .pieces
+            .extend(named.map(|(directory, name)| CatalogEntry::Named {
+                directory: directory.clone(),
+                name: name.clone(),
+            }));
+        catalog
+    }
+
+    /// Takes over what concerns the whole cluster. A removed deployment keeps its name until another one has it.
+    pub fn follow_cluster(&mut self, control: &State, first: &Contents) {
+        let own = &mut self.state;
+        own.cluster.clone_from(&control.cluster);
+        (own.recoveries, own.last_epoch, own.last_restore) =
+            (control.recoveries, control.last_epoch, control.last_restore);
+        own.deletions.delay_s = control.deletions.delay_s;
+        let mut taken: BTreeSet<DeploymentName> = first.names.values().cloned().collect();
+        for (directory, name) in &mut self.names {
+            let stem = &name.as_str()[..name.as_str().len().min(limits::NAME_MAX_BYTES / 2)];
+            let others = (1..=taken.len()).filter_map(|n| DeploymentName::new(&format!("{stem}-removed-{n}")).ok());
+            let free = || {
+                [name.clone()]
+                    .into_iter()
+                    .chain(others)
+                    .find(|name| !taken.contains(name))
+            };
+            *name = first
+                .names
+                .get(directory)
+                .cloned()
+                .or_else(free)
+                .unwrap_or_else(|| directory.clone());
+            taken.insert(name.clone());
+        }
+    }
+
+    /// Takes over the settings of a deployment, and whatever makes the copy keep more or offer less. Deletions and damage are
+    /// not taken over.
+    pub fn follow(&mut self, first: &Contents, directory: &DeploymentName, retention: Retention) {
+        let (own, theirs) = (&mut self.state, &first.state);
+        let Some(mut deployment) = theirs
+            .deployments
+            .get(directory)
+            .or(own.deployments.get(directory))
+            .cloned()
+        else {
+            return;
+        };
+        deployment.active &= first.names.contains_key(directory);
+        deployment.schedule.retention = retention;
+        own.deployments.insert(directory.clone(), deployment);
+        self.names.entry(directory.clone()).or_insert_with(|| directory.clone());
+        own.holds.remove(directory);
+        own.holds.extend(
+            theirs
+                .holds
+                .get(directory)
+                .map(|holds| (directory.clone(), holds.clone())),
+        );
+        for (set, record) in theirs.replica_sets.range(ReplicaSetId::all_of(directory)) {
+            let copied = own
+                .replica_sets
+                .get(set)
+                .filter(|copied| copied.phase == Phase::Complete)
+                .cloned();
+            let mut copied = copied.unwrap_or_else(|| ReplicaSet {
+                phase: Phase::Starting,
+                sync_stop: None,
+                consistent_from: None,
+                recovery_image: None,
+                ..record.clone()
+            });
+            copied.head_stops.clone_from(&record.head_stops);
+            own.replica_sets.insert(set.clone(), copied);
+            let repairs = theirs.repairs_of(set).iter().cloned();
+            add_pieces(
+                own,
+                repairs.map(|repair| CatalogEntry::Repair {
+                    set: set.clone(),
+                    repair,
+                }),
+            );
+        }
+        for key in own
+            .snapshots_of_deployment(directory)
+            .map(|(key, _)| key.clone())
+            .collect::<Vec<_>>()
+        {
+            let keep = theirs.snapshots.get(&key).is_some_and(|snapshot| snapshot.keep);
+            own.snapshots
+                .get_mut(&key)
+                .into_iter()
+                .for_each(|snapshot| snapshot.keep = keep);
+        }
+    }
+
+    /// Whether the stores have different deployments in a directory, as after a recovery from an earlier state.
+    pub fn has_another(&self, first: &Contents, directory: &DeploymentName) -> bool {
+        let both = self
+            .state
+            .deployments
+            .get(directory)
+            .zip(first.state.deployments.get(directory));
+        both.is_some_and(|(own, theirs)| own.created_ms != theirs.created_ms)
+    }
+
+    /// The newest snapshot of a replica set.
+    pub fn newest(&self, set: &ReplicaSetId) -> Option<Rank> {
+        self.state
+            .snapshots_of(set)
+            .filter_map(|((_, id), snapshot)| rank(id, snapshot))
+            .max()
+    }
+
+    /// The images of the snapshots of a replica set.
+    pub fn images(&self, set: &ReplicaSetId) -> impl Iterator<Item = &ImageRef> {
+        self.state
+            .snapshots_of(set)
+            .filter_map(|(_, snapshot)| snapshot.image.as_ref())
+    }
+
+    /// The snapshots to copy for a replica set, in order. A copy begins with the newest one, and then gets every later one.
+    /// So it never gets one again that has expired there.
+    pub fn wanted(&self, first: &Contents, set: &ReplicaSetId) -> Vec<Group> {
+        let newest = self.newest(set);
+        let all = first
+            .state
+            .snapshots_of(set)
+            .filter_map(|((_, id), snapshot)| rank(id, snapshot));
+        let mut later: Vec<Rank> = all.filter(|rank| Some(rank) > newest.as_ref()).collect();
+        later.sort();
+        if newest.is_none() {
+            later.drain(..later.len().saturating_sub(1));
+        }
+        let group = |(.., id): Rank| {
+            let members = checkpoints::sharded_members(&first.state, set, &id).into_iter();
+            let members = members.filter_map(|key| Some((key.0.clone(), first.state.snapshots.get(&key)?.clone())));
+            Group {
+                id,
+                members: members.collect(),
+            }
+        };
+        later.into_iter().map(group).collect()
+    }
+
+    /// Adds snapshots whose blocks, images and oplog are in the copy. They expire by the retention of the copy.
+    pub fn admit(&mut self, group: Group) {
+        for (set, mut snapshot) in group.members {
+            let key = (set.clone(), group.id.clone());
+            let is_newest = rank(&group.id, &snapshot) > self.newest(&set);
+            if let Some(record) = self.state.replica_sets.get_mut(&set).filter(|_| is_newest) {
+                (record.incarnation, record.phase) = (snapshot.incarnation, Phase::Complete);
+                record.consistent_from = snapshot.image.as_ref().map(|image| image.at);
+                record.recovery_image.clone_from(&snapshot.image);
+            }
+            let completed_ms = snapshot.completed_ms.unwrap_or(snapshot.asked_ms);
+            let tags = retention::tags(&self.state, &set, Some(&snapshot), completed_ms);
+            (snapshot.tiers, snapshot.expires_ms) = (tags.tiers, Some(tags.expires_ms));
+            self.state.snapshots.insert(key, snapshot);
+        }
+    }
+
+    /// Removes the expired snapshots and oplog of a replica set; the members of a checkpoint go together. `tips` has the
+    /// end of each oplog.
+    pub fn expire(&mut self, set: &ReplicaSetId, tips: &BTreeMap<Incarnation, Optime>, now_ms: i64) {
+        let state = &mut self.state;
+        let (Some(plan), Some(record)) = (retention::plan(state, set, now_ms), state.replica_sets.get(set)) else {
+            return;
+        };
+        let present = plan.oplog_needed_from.map(|from| (record.incarnation, from));
+        let over = tips
+            .iter()
+            .filter(|(incarnation, tip)| retention::is_over(state, set, **incarnation, **tip, now_ms));
+        let floors: Vec<_> = over
+            .map(|(incarnation, _)| (*incarnation, Optime::LAST))
+            .chain(present)
+            .collect();
+        for (incarnation, floor) in floors {
+            if Some(floor) > retention::oplog_floor(state, set, incarnation) {
+                state.oplog_starts.insert((set.clone(), incarnation), floor);
+            }
+        }
+        let expired = plan
+            .dropped
+            .iter()
+            .filter(|id| retention::may_expire(state, set, id, now_ms));
+        let expired: Vec<_> = expired
+            .flat_map(|id| checkpoints::sharded_members(state, set, id))
+            .collect();
+        expired.iter().for_each(|key| state.snapshots.remove(key));
+    }
+
+    /// Removes a deployment that has left the first store, once its snapshots have expired and the window has passed since
+    /// its last entry at `end`.
+    pub fn end_if_over(&mut self, first: &Contents, directory: &DeploymentName, end: Ts, now_ms: i64) {
+        let Some(deployment) = self.state.deployments.get(directory) else {
+            return;
+        };
+        let window_ms = i64::from(deployment.schedule.retention.point_in_time_window_hours) * 3_600_000;
+        let has_expired = |snapshot: &Snapshot| snapshot.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        if first.state.deployments.contains_key(directory)
+            || now_ms <= i64::from(end.seconds()) * 1000 + window_ms
+            || !self
+                .state
+                .snapshots_of_deployment(directory)
+                .all(|(_, snapshot)| has_expired(snapshot))
+        {
+            return;
+        }
+        let remains = Remains::of(&pieces_of(&self.state, directory));
+        forget(&mut self.state, directory);
+        self.state.deletions.erasing.insert(directory.clone(), remains);
+        self.names.remove(directory);
+    }
+
+    /// The newest point in time that the newest snapshot leads to, by an oplog with this range and these gaps.
+    pub fn restorable_to(
+        &self,
+        set: &ReplicaSetId,
+        range: Option<(Optime, Optime)>,
+        gaps: &[(Optime, Optime)],
+    ) -> Option<Ts> {
+        let (incarnation, at, _) = self.newest(set)?;
+        let whole = range.map(|(start, tip)| ContiguousRange {
+            incarnation,
+            start,
+            tip,
+        });
+        let own = undamaged(&self.state, set, whole)
+            .into_iter()
+            .find(|part| part.start <= at && at <= part.tip);
+        let gaps = gaps.iter().filter(|(_, until)| *until > at).map(|(after, _)| *after);
+        Some(gaps.fold(own.map_or(at, |part| part.tip), Optime::min).max(at).ts)
+    }
+}

@@ -1,0 +1,178 @@
+//! Second copies. A copy is an ordinary store with its own claim, keys and catalog, so `--store` and a recovery need nothing
+//! else. Snapshots are copied and objects are not: every block and slice is verified on its way, and no deletion is passed on.
+//!
+//! Write order: data key → packs → image → oplog → catalog → record in the control state, which lets the first store go on.
+//!
+//! The leader writes a copy, and not the owners of the replica sets: a copy has one catalog, a checkpoint enters it as a whole,
+//! and it outlives the deployments. The leader only reads the first store, and shares no lock with the backup.
+
+mod blocks;
+mod catalog;
+mod contents;
+mod jobs;
+mod oplog;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
+use headwater_cluster::copies::CopyCommand;
+use headwater_cluster::{Command, Level};
+use headwater_model::limits;
+use headwater_store::objects::StoreError;
+use headwater_store::ownership;
+
+use crate::base::context::NodeContext;
+use crate::base::copies::CopyTarget;
+use crate::base::work::{Fault, NextStep, Work};
+use writer::{Running, Writer};
+
+/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work makes no request.
+const PAUSE: Duration = Duration::from_secs(5);
+
+async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
+    for commands in commands.chunks(limits::COPY_OPLOGS_AT_ONCE) {
+        for answer in join_all(
+            commands
+                .iter()
+                .map(|command| ctx.control.submit(Command::Copy(command.clone()))),
+        )
+        .await
+        {
+            answer.map_err(|error| StoreError::unavailable("the control state", error))?;
+        }
+    }
+    Ok(())
+}
+
+/// The record of a failure, which keeps the time of the one before it.
+fn failing(known: Option<&(i64, String)>, why: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
+    let why = headwater_model::redact::text(why?);
+    let short = &why[..why.floor_char_boundary(limits::FINDING_MAX_BYTES)];
+    Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
+}
+
+/// The work of the leader for one copy.
+pub struct CopyWork {
+    ctx: NodeContext,
+    target: Option<CopyTarget>,
+    writer: Option<Writer>,
+    job: MaybeDone<Running>,
+}
+
+impl CopyWork {
+    /// What the leader needs a worker for: each copy, or `None` if only the records of former ones are to be removed.
+    pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
+        match ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
+            true => vec![None],
+            false => ctx.tuning.copies.iter().cloned().map(Some).collect(),
+        }
+    }
+
+    /// Starts without memory.
+    pub fn new(ctx: NodeContext, target: Option<CopyTarget>) -> CopyWork {
+        CopyWork {
+            ctx,
+            target,
+            writer: None,
+            job: MaybeDone::Gone,
+        }
+    }
+
+    async fn configure(&self) -> Result<(), StoreError> {
+        let setting = |copy: &CopyTarget| (copy.name.clone(), (copy.uri.to_string(), copy.interval.as_secs()));
+        let (copies, state) = (
+            self.ctx.tuning.copies.iter().map(setting).collect::<BTreeMap<_, _>>(),
+            self.ctx.control.state(),
+        );
+        match state
+            .copies
+            .iter()
+            .map(|(name, known)| (name.clone(), (known.store.clone(), known.interval_s)))
+            .eq(copies.clone())
+        {
+            true => Ok(()),
+            false => {
+                record_all(
+                    &self.ctx,
+                    vec![CopyCommand::Configure {
+                        copies,
+                        now_ms: self.ctx.now_ms(),
+                    }],
+                )
+                .await
+            }
+        }
+    }
+
+    /// Runs a round while the job goes on.
+    async fn round(&mut self, target: &CopyTarget) -> Result<(), StoreError> {
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            none => none.insert(Writer::open(&self.ctx, target).await?),
+        };
+        if let Some((set, done)) = Pin::new(&mut self.job).take_output() {
+            writer.finish(&set, done);
+        }
+        if matches!(self.job, MaybeDone::Gone) {
+            self.job = writer.round(true).await?.map_or(MaybeDone::Gone, maybe_done);
+            return Ok(());
+        }
+        match select(pin!(writer.round(false)), &mut self.job).await {
+            Either::Left((outcome, _)) => outcome.map(drop),
+            Either::Right(((), round)) => round.await.map(drop),
+        }
+    }
+
+    /// Runs a round, records whether it has failed, and gives the pause after it to the job.
+    async fn tend(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
+        let error = self.round(target).await.err();
+        // After any other error the job goes on, so that a bad line does not start hours of work again.
+        if matches!(&error, Some(StoreError::Fenced { .. }))
+            || matches!(&error, Some(StoreError::Refused { key, .. }) if key == ownership::KEY)
+        {
+            (self.writer, self.job) = (None, MaybeDone::Gone);
+        }
+        let (copy, why) = (target.name.clone(), error.map(|error| error.to_string()));
+        let known = self
+            .ctx
+            .control
+            .state()
+            .copies
+            .get(&copy)
+            .and_then(|known| known.problem.clone());
+        let problem = failing(known.as_ref(), why.as_deref(), self.ctx.now_ms());
+        if problem != known {
+            record_all(&self.ctx, vec![CopyCommand::SetProblem { copy, problem }]).await?;
+        }
+        let mut pause = match why.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
+            true => Duration::ZERO,
+            false => PAUSE.min(target.interval),
+        };
+        if !matches!(self.job, MaybeDone::Gone) {
+            tokio::time::timeout(std::mem::take(&mut pause), &mut self.job)
+                .await
+                .ok();
+        }
+        Ok(why.map_or(NextStep::After(pause), |why| {
+            NextStep::Retry(pause, format!("copy {}: {why}", target.name))
+        }))
+    }
+}
+
+impl Work for CopyWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let state = self.ctx.control.state();
+        if state.level < Level::THIRD || state.cluster.is_empty() {
+            return Ok(NextStep::After(PAUSE));
+        }
+        let next = match (self.configure().await, self.target.clone()) {
+            (Ok(()), Some(target)) => self.tend(&target).await,
+            (configured, _) => configured.map(|()| NextStep::Idle),
+        };
+        // No failure of a copy may end the daemon.
+        Ok(next.unwrap_or_else(|error| NextStep::Retry(PAUSE, error.to_string())))
+    }
+}

@@ -1,0 +1,136 @@
+//! The oplogs of one replica set in a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use headwater_cluster::{ImageRef, State, retention};
+use headwater_model::{Incarnation, Optime, limits};
+use headwater_oplog::touched;
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::{MergeSettings, OplogStore};
+use headwater_store::repository::Repository;
+
+/// The result of a transfer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transfer {
+    /// The copy has what the first store had.
+    Complete,
+    /// The first store lacks the next entries, for this reason. The copy continues with the next snapshot.
+    Interrupted(String),
+    /// More is to be copied, after the other replica sets have had their turn.
+    Unfinished,
+}
+
+/// Continues the oplog of an incarnation. It begins at the first of `starts` from which the first store has entries, and
+/// after a loss there at the next one. So it has no stretch that no snapshot leads to.
+async fn continue_oplog(
+    own: &OplogStore,
+    source: &Arc<OplogStore>,
+    starts: &BTreeSet<Optime>,
+    merge: MergeSettings,
+) -> Result<Transfer, StoreError> {
+    let Some((_, end)) = source.range() else {
+        return Ok(Transfer::Complete);
+    };
+    for _ in 0..limits::COPY_SEGMENTS_PER_TURN {
+        let tip = own.range().map(|(_, tip)| tip);
+        if tip >= Some(end) {
+            return Ok(Transfer::Complete);
+        }
+        let mut outcome = Err("no snapshot leads to it".to_owned());
+        let later = starts
+            .iter()
+            .copied()
+            .filter(|start| tip.is_none_or(|tip| tip < *start && *start < end));
+        for after in tip.into_iter().chain(later) {
+            outcome = own.copy_segment(source, after, merge).await?;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        if let Err(why) = outcome {
+            return Ok(Transfer::Interrupted(why));
+        }
+    }
+    Ok(Transfer::Unfinished)
+}
+
+/// The oplogs that have not expired, by incarnation.
+pub struct Oplogs(pub BTreeMap<Incarnation, OplogStore>);
+
+impl Oplogs {
+    /// Opens them up to the incarnation `newest`.
+    pub async fn open(copy: &Repository, contents: &State, newest: Incarnation) -> Result<Oplogs, StoreError> {
+        let mut all = BTreeMap::new();
+        for incarnation in (1..=newest.0).map(Incarnation) {
+            if !retention::is_expired(contents, copy.replica_set(), incarnation) {
+                all.insert(incarnation, copy.oplog(incarnation).await?);
+            }
+        }
+        Ok(Oplogs(all))
+    }
+
+    /// The last entry of each.
+    pub fn tips(&self) -> BTreeMap<Incarnation, Optime> {
+        self.0
+            .iter()
+            .filter_map(|(incarnation, oplog)| Some((*incarnation, oplog.range()?.1)))
+            .collect()
+    }
+
+    /// Copies the entries that follow these images, one incarnation after the other.
+    pub async fn transfer(
+        &self,
+        first: &Repository,
+        images: &[ImageRef],
+        merge: MergeSettings,
+    ) -> Result<Transfer, StoreError> {
+        let (merge, mut transfer) = (
+            MergeSettings {
+                keys_of: Some(touched::keys),
+                ..merge
+            },
+            Transfer::Complete,
+        );
+        let begun = self.tips().into_keys().next_back().unwrap_or_default();
+        for (incarnation, own) in self.0.range(begun..) {
+            let images = images.iter().filter(|image| image.incarnation == *incarnation);
+            let starts = images
+                .flat_map(|image| [image.replay_from.min(image.at), image.at])
+                .collect();
+            transfer = match first.oplog(*incarnation).await {
+                Err(error @ StoreError::Damaged { .. }) => Transfer::Interrupted(error.to_string()),
+                source => continue_oplog(own, &Arc::new(source?), &starts, merge).await?,
+            };
+            if transfer == Transfer::Unfinished {
+                break;
+            }
+        }
+        Ok(transfer)
+    }
+}
+
+/// Deletes the oplog that a published catalog has given up. A reader learns of gaps from the oplog itself.
+pub async fn trim(copy: &Repository, published: &State, now_ms: i64) -> Result<(), StoreError> {
+    let set = copy.replica_set();
+    let Some(present) = published.replica_sets.get(set).map(|record| record.incarnation) else {
+        return Ok(());
+    };
+    for ended in (1..present.0)
+        .map(Incarnation)
+        .filter(|ended| retention::is_expired(published, set, *ended))
+    {
+        copy.oplog_without_scan(ended).remove_all().await?;
+    }
+    let oplog = copy.oplog(present).await?;
+    if let Some(floor) = retention::oplog_floor(published, set, present).filter(|_| oplog.range().is_some()) {
+        oplog.trim(floor).await?;
+    }
+    for (after, until) in retention::plan(published, set, now_ms)
+        .unwrap_or_default()
+        .oplog_unneeded
+    {
+        oplog.trim_between(after, until).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,36 @@
+//! Second copies, as users see them.
+
+use headwater_model::{ReplicaSetId, SnapshotId};
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Position;
+
+/// A second copy of all backups.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CopyView {
+    /// Its name in the setting `store.copies`.
+    pub name: String,
+    /// The URI of its store, without secrets.
+    pub store: String,
+    /// Why that store cannot be used.
+    pub problem: Option<String>,
+    /// What it had of each replica set when it last answered.
+    pub replica_sets: Vec<CopiedSet>,
+}
+
+/// What a copy has of a replica set.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CopiedSet {
+    /// The replica set.
+    pub name: ReplicaSetId,
+    /// The number of its snapshots.
+    pub snapshots: u64,
+    /// The newest one.
+    pub last_snapshot: Option<SnapshotId>,
+    /// The newest point in time that can be restored from the copy; `null` before the first snapshot.
+    pub restorable_to: Option<Position>,
+    /// Why the copy is behind, or what is damaged in it.
+    pub problem: Option<String>,
+}

@@ -1,0 +1,49 @@
+//! Takes blocks from another store of the same replica set. Both have one data key, so a block has the same id in both.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_model::{BlockId, limits};
+
+use super::PackStore;
+use crate::blocks::Blocks;
+use crate::objects::StoreError;
+
+impl PackStore {
+    /// Reads and verifies blocks of `source`, and makes them durable here unless they are. Returns those that are missing or
+    /// damaged there.
+    pub async fn take_from(&self, source: &PackStore, ids: &[BlockId]) -> Result<BTreeSet<BlockId>, StoreError> {
+        let (mut lost, mut pack, mut pack_bytes) = (BTreeSet::new(), Vec::new(), 0);
+        source.load_new_packs().await?;
+        for ids in ids.chunks(limits::COPY_BLOCKS_AT_ONCE) {
+            let (mut ahead, mut raws) = (source.read_ahead(ids.to_vec()).await.into_iter(), Vec::new());
+            for &id in ids {
+                let read = match ahead.next().flatten() {
+                    Some(raw) => Ok(raw),
+                    None if source.contains(id) => source.get(id).await,
+                    // `get` would list all packs again for each such block.
+                    None => Err(StoreError::NotFound(id.to_string())),
+                };
+                match read {
+                    Err(StoreError::NotFound(_) | StoreError::Damaged { .. }) => _ = lost.insert(id),
+                    read => raws.push((id, read?)),
+                }
+            }
+            let compress = |(id, raw): (BlockId, Bytes)| (id, headwater_block::stored::pack(&raw));
+            let stored: Vec<_> = self
+                .host
+                .blocking(move || raws.into_iter().map(compress).collect())
+                .await;
+            for (id, block) in stored {
+                pack_bytes += block.len();
+                pack.push((id, block));
+                if pack_bytes >= self.settings.pack_bytes {
+                    self.put_packed(std::mem::take(&mut pack)).await?;
+                    pack_bytes = 0;
+                }
+            }
+        }
+        self.put_packed(pack).await?;
+        Ok(lost)
+    }
+}

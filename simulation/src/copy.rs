@@ -1,0 +1,300 @@
+//! The drill of the second copy. A world with all its faults gets a copy that fails, lags and fills up. The state of the copy is
+//! saved every few seconds, as if the first site were lost then, and what it offers is restored and compared with the source.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_api::Api;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::copies::CopyTarget;
+use headwater_backup::base::settings::Tuning;
+use headwater_backup::recovery::{check_store, control_to_read, plan_recovery, scan_store};
+use headwater_cluster::Retention;
+use headwater_host::Host;
+use headwater_model::{KeyRole, StoreUri, Ts};
+use headwater_protocol::admin::Timeline;
+use headwater_protocol::copies::CopiedSet;
+use headwater_protocol::internal::ClusterKey;
+use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::objects::Objects;
+use headwater_store::sealed::Keyring;
+use rand::Rng;
+use tokio::sync::{OnceCell, oneshot};
+use tokio::time::sleep;
+
+use crate::http_server::SimulatedServer;
+use crate::names::{DAEMONS, USER_KEY, deployment};
+use crate::oracle::Violation;
+use crate::parts::Parts;
+use crate::process::{KillSwitch, Process};
+use crate::scenario::Draw;
+use crate::store::{Store, StoreDraw};
+use crate::store_drill::failed;
+use crate::time::Clock;
+use crate::user::UserRequest;
+use crate::world::World;
+use crate::{cluster_restores, run, time, user_actions};
+
+/// The machine that reads the copy, as a command with `--store` does.
+const READER: usize = DAEMONS.len() - 1;
+/// The faults of the copy, in every world.
+pub const FAULTS: StoreDraw = StoreDraw {
+    latency_ms: 20,
+    slow: 20,
+    before: 3,
+    after: 3,
+    late: 10,
+};
+/// Enough for a round of retention and a groom, in both stores.
+const SETTLES: Duration = Duration::from_secs(70);
+
+/// Adds the copy. The first store keeps as little as it may, so only what a copy or the trash awaits stays there.
+pub fn adapt(draw: &mut Draw) {
+    (draw.has_copy, draw.short_window, draw.deletion_delay_s) = (true, Some(0), Some(20));
+    (draw.daemons, draw.chaos.resync) = (
+        draw.daemons.min(READER),
+        draw.chaos.resync.filter(|_| draw.seed % 4 < 2),
+    );
+}
+
+fn keeps_all(draw: &Draw) -> bool {
+    draw.seed.is_multiple_of(2)
+}
+
+/// The setting of a daemon. In half of the seeds the copy keeps nothing either, so that it is groomed all the time.
+pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
+    let days = if keeps_all(draw) { 30 } else { 0 };
+    CopyTarget {
+        name: "vault".to_owned(),
+        uri: StoreUri::File("vault".into()),
+        retention: Retention {
+            snapshot_retention_days: days,
+            daily_snapshot_retention_days: 0,
+            weekly_snapshot_retention_weeks: 0,
+            monthly_snapshot_retention_months: 0,
+            point_in_time_window_hours: days * 24,
+        },
+        interval: Duration::from_secs(3),
+        store: Arc::new(OnceCell::from(store)),
+    }
+}
+
+/// A state of the copy, and what the status had said of it a moment before.
+type Saved = (Vec<CopiedSet>, MemoryObjects);
+
+async fn save(world: &World, copy: &Store) -> Saved {
+    let shown = user_actions::status(world, 0)
+        .await
+        .and_then(|mut status| status.copies.pop());
+    (
+        shown.map(|shown| shown.replica_sets).unwrap_or_default(),
+        MemoryObjects::holding(copy.bare().contents()),
+    )
+}
+
+async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
+    let (mut rng, mut saved) = (world.parts.rng("copy"), Vec::new());
+    while world.faults.get() && world.parts.oracle.violation().is_none() {
+        let (fault, span) = (rng.gen_range(0..8), Duration::from_millis(rng.gen_range(1..25_000)));
+        copy.set_hanging(fault == 0);
+        copy.set_full(fault == 1);
+        copy.outage(span * u32::from(fault == 2));
+        user_actions::snapshot(world, 0).await;
+        sleep(span).await;
+        saved.push(save(world, copy).await);
+    }
+    saved
+}
+
+/// Runs the drill.
+pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+    let copy = world.parts.copy.as_ref().ok_or_else(|| failed("there is no copy"))?;
+    let faults = async {
+        let saved = disturb(world, copy).await;
+        // The backup has to catch up without the copy.
+        copy.set_hanging(true);
+        saved
+    };
+    let (violation, saved) = futures::future::join(run::through_faults(world), faults).await;
+    violation.map_or(Ok(()), Err)?;
+    for saved in saved {
+        judge(world, saved).await?;
+    }
+    let timeline = after_an_absence(world, copy, Duration::ZERO).await?;
+    let mut stretches: Vec<_> = timeline
+        .ranges
+        .iter()
+        .map(|range| (&range.replica_set, range.incarnation))
+        .collect();
+    stretches.dedup();
+    if keeps_all(&world.parts.draw) && stretches.len() < timeline.ranges.len() {
+        return Err(failed(format!(
+            "the first store gave up what the copy awaited: {:?}",
+            timeline.ranges
+        )));
+    }
+    // For longer than the first store waits, and than a cycle of the scrub.
+    let rotten = rot(copy).await?;
+    after_an_absence(world, copy, Duration::from_hours(8 * 24)).await?;
+    if copy.bare().contents().contains_key(&rotten) {
+        return Err(failed(format!("the scrub has not replaced {rotten}")));
+    }
+    remove(world, copy).await
+}
+
+/// Flips a bit at the start of a pack. That hits no block, since the first store may no longer have those.
+async fn rot(copy: &Store) -> Result<String, Violation> {
+    let pack = copy
+        .bare()
+        .contents()
+        .into_iter()
+        .find(|(key, _)| key.ends_with(".pack"));
+    let (key, mut bytes) = pack
+        .map(|(key, bytes)| (key, bytes.to_vec()))
+        .ok_or_else(|| failed("the copy has no pack"))?;
+    bytes[0] ^= 1;
+    copy.bare().put(&key, bytes.into()).await.map_err(failed)?;
+    Ok(key)
+}
+
+/// The copy hangs until its alert is open, and then has to catch up. Returns what it offers.
+async fn after_an_absence(world: &World, copy: &Store, skipped: Duration) -> Result<Timeline, Violation> {
+    let is_behind = async || {
+        let status = user_actions::status(world, 0).await?;
+        Some(status.open_alerts.iter().any(|alert| alert.kind == "copy_behind"))
+    };
+    copy.set_hanging(true);
+    sleep(SETTLES / 2).await;
+    time::skip(skipped);
+    for _ in 0..3 {
+        user_actions::snapshot(world, 0).await;
+        sleep(SETTLES).await;
+    }
+    if is_behind().await != Some(true) {
+        return Err(failed("a copy that hangs has no alert"));
+    }
+    copy.set_hanging(false);
+    copy.heal();
+    sleep(SETTLES * 2).await;
+    let saved = save(world, copy).await;
+    if is_behind().await != Some(false) || saved.0.iter().any(|set| set.restorable_to.is_none()) {
+        return Err(failed(format!("the copy has not caught up: {:?}", saved.0)));
+    }
+    judge(world, saved)
+        .await?
+        .ok_or_else(|| failed("the copy offers nothing"))
+}
+
+/// A deployment that is purged from the first store stays in the copy until it has expired there.
+async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
+    let name = deployment().ok_or_else(|| failed("there is no deployment"))?;
+    let has_backups = |store: &Store| store.bare().contents().keys().any(|key| key.starts_with("rs/"));
+    user_actions::ask(world, 0, UserRequest::Active(name.clone(), false)).await;
+    sleep(SETTLES / 4).await;
+    for snapshot in user_actions::timeline(world, 0)
+        .await
+        .iter()
+        .flat_map(|timeline| &timeline.snapshots)
+    {
+        world.parts.oracle.may_vanish(&snapshot.id);
+    }
+    let (shown, _) = save(world, copy).await;
+    user_actions::ask(world, 0, UserRequest::RemoveDeployment(name)).await;
+    sleep(SETTLES).await;
+    if keeps_all(&world.parts.draw) {
+        judge(world, (shown, save(world, copy).await.1)).await?;
+    }
+    time::skip(Duration::from_hours(31 * 24));
+    sleep(SETTLES).await;
+    // A hold keeps it in both.
+    match has_backups(copy) == has_backups(world.parts.oracle.store()) {
+        true => Ok(()),
+        false => Err(failed("only one of the stores has the removed deployment")),
+    }
+}
+
+/// Serves a store as a command with `--store` does. Fails if a recovery from it would lose anything.
+async fn serve(parts: &Parts, host: Host, life: KillSwitch, objects: Arc<dyn Objects>) -> Result<(), Violation> {
+    let keyring = Keyring::default();
+    let mut found = scan_store(&host, &objects, &keyring, None).await.map_err(failed)?;
+    check_store(&host, &objects, &keyring, &mut found)
+        .await
+        .map_err(failed)?;
+    let plan = plan_recovery(&found, host.clock.now_ms()).map_err(failed)?;
+    // The first snapshot after a new initial sync may be on its way.
+    if let Some(loss) = plan
+        .report
+        .losses
+        .iter()
+        .find(|loss| !loss.contains("had begun incarnation"))
+    {
+        return Err(failed(format!("the copy lacks what it offers: {loss}")));
+    }
+    let control = control_to_read(&host, &found, plan).await.map_err(failed)?;
+    let (api, server) = Api::reading(NodeContext::new(
+        host,
+        control,
+        objects,
+        Tuning {
+            scratch: None,
+            ..Tuning::default()
+        },
+    ));
+    api.access
+        .admit(USER_KEY, KeyRole::Admin, "user")
+        .await
+        .map_err(|refusal| failed(refusal.message))?;
+    let nobody = headwater_service::PeerEndpoint {
+        key: ClusterKey::new("key of no daemon"),
+        cluster: String::new(),
+        node: 0,
+        server,
+    };
+    let door = SimulatedServer::new(headwater_service::wiring(api, nobody), parts.oracle.clone(), life).await;
+    parts
+        .network
+        .listen(DAEMONS[READER], move |from, request| door.answer(from, request));
+    Ok(())
+}
+
+/// Restores from a saved copy, which must reach as far as the status had shown. Returns what it offers.
+async fn judge(world: &World, (shown, objects): Saved) -> Result<Option<Timeline>, Violation> {
+    if shown.iter().all(|set| set.snapshots == 0) && !objects.contents().keys().any(|key| key.contains("/images/")) {
+        return Ok(None);
+    }
+    let ((ready, started), parts) = (oneshot::channel(), world.parts.clone());
+    let reader = Process::start(
+        DAEMONS[READER],
+        parts.draw.seed,
+        Clock::new(0, 0),
+        parts.draw.schedule,
+        async move |host, life| {
+            ready.send(serve(&parts, host, life, Arc::new(objects)).await).ok();
+            std::future::pending().await
+        },
+    );
+    started.await.map_err(failed)??;
+    let timeline = user_actions::timeline(world, READER)
+        .await
+        .ok_or_else(|| failed("the copy has no timeline"))?;
+    for set in shown {
+        let own = timeline.ranges.iter().filter(|range| range.replica_set == set.name);
+        if own.map(|range| Ts::from(range.range.to)).max() < set.restorable_to.map(Ts::from) {
+            return Err(failed(format!(
+                "the status had {set:?}, and the copy has {:?}",
+                timeline.ranges
+            )));
+        }
+    }
+    let mut rng = world.parts.rng(&format!("copy at {}", time::elapsed_ms()));
+    for _ in 0..3 {
+        if world.cluster.is_some() {
+            cluster_restores::some(world, READER, &timeline, &mut rng, true).await;
+        } else if let Some((set, wanted)) = user_actions::choose(world, &timeline, &mut rng) {
+            user_actions::restore(world, READER, &set, wanted, true).await;
+        }
+    }
+    reader.kill();
+    Ok(Some(timeline))
+}
