@@ -58,6 +58,7 @@ alerts:
   email: ""                           # e-mail addresses that are notified, separated by commas; empty for none
   emailFrom: ""                       # e-mail address of the sender
   smtp: ""                            # mail server, smtp://HOST:PORT or smtp://USER:PASSWORD@HOST:PORT; smtps:// for a port that starts with TLS
+  heartbeat: ""                       # URL that the leader calls every minute while all is well, so that its service notices the loss of all daemons; empty for none
   oplogLag: 5m                        # age of the newest oplog entry that raises an alert
   agentDown: 2m                       # silence of a deployment's agents that raises an alert
   nodeDown: 5m                        # silence of a node that raises an alert

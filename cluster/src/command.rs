@@ -621,6 +621,13 @@ pub enum Command {
     RecordLocks(Vec<StoreLocks>),
     /// Changes what is known of the second copies.
     Copy(CopyCommand),
+    /// Records that some recipients were notified of the start or the end of an alert, while others were not.
+    AlertReached {
+        id: String,
+        begun_ms: i64,
+        end: bool,
+        recipients: Vec<String>,
+    },
 }
 
 impl Command {
@@ -636,7 +643,10 @@ impl Command {
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }
-            Command::RecordMembers { .. } | Command::SetHeadStop { .. } | Command::Copy(_) => Level::THIRD,
+            Command::RecordMembers { .. }
+            | Command::SetHeadStop { .. }
+            | Command::Copy(_)
+            | Command::AlertReached { .. } => Level::THIRD,
             _ => Level::SECOND,
         }
     }

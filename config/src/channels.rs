@@ -61,6 +61,8 @@ pub struct Channels {
     pub pager_duty: Option<PagerDuty>,
     /// Recipients of e-mail, and the mail server.
     pub email: Option<Email>,
+    /// The address that is called while all is well.
+    pub heartbeat: Option<Secret>,
     /// The HTTP proxy for all channels but e-mail, `http(s)://host:port`; `None` for direct connections.
     pub proxy: Option<Secret>,
 }
@@ -126,6 +128,7 @@ pub(crate) fn channels(lookup: &Lookup<'_>) -> Result<Channels, SettingsError> {
         teams: lookup.get(keys::ALERTS_TEAMS, None, url)?,
         pager_duty: pager_duty(lookup)?,
         email: email(lookup)?,
+        heartbeat: lookup.get(keys::ALERTS_HEARTBEAT, None, url)?,
         proxy: lookup.get(keys::ALERTS_WEBHOOK_PROXY, None, proxy)?,
     })
 }

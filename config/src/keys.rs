@@ -259,13 +259,18 @@ pub const ENCRYPTION_BY_DEFAULT: Key = Key {
     path: "encryption.byDefault",
     meaning: "on or off: whether new deployments are encrypted, unless --encrypt or --no-encrypt is given",
 };
+/// The service that notices when Headwater falls silent.
+pub const ALERTS_HEARTBEAT: Key = Key {
+    path: "alerts.heartbeat",
+    meaning: "URL that the leader calls every minute while all is well, so that its service notices the loss of all daemons; empty for none",
+};
 /// How fast an agent reads.
 pub const AGENT_READ_RATE: Key = Key {
     path: "agent.readRate",
     meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 43] = [
+pub const KEYS: [Key; 44] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -302,6 +307,7 @@ pub const KEYS: [Key; 43] = [
     ALERTS_EMAIL,
     ALERTS_EMAIL_FROM,
     ALERTS_SMTP,
+    ALERTS_HEARTBEAT,
     ALERTS_OPLOG_LAG,
     ALERTS_AGENT_DOWN,
     ALERTS_NODE_DOWN,

@@ -17,6 +17,7 @@ use headwater_store::objects::Objects;
 use headwater_store::oplog_store::MergeSettings;
 use headwater_store::pack::groom::Thresholds;
 
+use crate::alarm::Pager;
 use crate::disk::{Full, SimKv};
 use crate::http_client::DaemonWire;
 use crate::http_server::SimulatedServer;
@@ -168,6 +169,7 @@ impl Run {
             .iter()
             .map(|store| store.door(life.clone(), self.process));
         Tuning {
+            channels: self.parts.pager.as_ref().map(Pager::channels).unwrap_or_default(),
             copies: copy.map(|store| crate::copy::target(&self.parts.draw, store)).collect(),
             memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
                 true => 1 << 40,

@@ -20,6 +20,7 @@ compile_error!(
 static MEMORY: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub mod agent;
+pub mod alarm;
 pub mod bit_rot;
 pub mod chaos;
 pub mod cluster_restores;

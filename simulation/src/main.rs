@@ -54,6 +54,9 @@ struct Flags {
     /// Add a second copy that fails and lags, and restore from it
     #[arg(long, group = "story")]
     copy: bool,
+    /// Lose agents, the store and daemons, and wait for the notifications
+    #[arg(long, group = "story")]
+    alarm: bool,
     /// The source differs from its oplog
     #[arg(long, group = "story")]
     diverge: bool,
@@ -111,6 +114,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.diverge, Drill::Divergence),
         (flags.trash, Drill::Trash),
         (flags.copy, Drill::Copy),
+        (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),
         (flags.uploads, Drill::Uploads),
@@ -144,6 +148,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Trash) => " --trash",
         Some(Drill::Copy) => " --copy",
+        Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
         Some(Drill::Uploads) => " --uploads",

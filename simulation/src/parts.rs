@@ -6,6 +6,7 @@ use headwater_model::ReplicaSetId;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use crate::alarm::Pager;
 use crate::disk::Health;
 use crate::mongo::{Shared, set};
 use crate::names::deployment;
@@ -25,6 +26,8 @@ pub struct Parts {
     pub oracle: Oracle,
     /// The store of the second copy.
     pub copy: Option<Store>,
+    /// The service that pages people.
+    pub pager: Option<Pager>,
     /// Whether disks still fail.
     pub health: Health,
 }

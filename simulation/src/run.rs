@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, store_drill, time,
-    trace, trash, user_actions,
+    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, store_drill,
+    time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -54,6 +54,8 @@ pub enum Drill {
     Trash,
     /// See [`copy`].
     Copy,
+    /// See [`alarm`].
+    Alarm,
 }
 
 /// The result of a run.
@@ -155,6 +157,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Store | Drill::Uploads | Drill::HalfBegun) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
+        Some(Drill::Alarm) => alarm::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -170,6 +173,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::HalfBegun) => store_drill::begin_by_half(&world).await,
         Some(Drill::Trash) => trash::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
+        Some(Drill::Alarm) => alarm::drill(&world).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

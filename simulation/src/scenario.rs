@@ -146,6 +146,8 @@ pub struct Draw {
     pub deletion_delay_s: Option<u64>,
     /// Whether there is a second copy.
     pub has_copy: bool,
+    /// Whether the daemons notify people.
+    pub has_channels: bool,
     /// Whether metrics are collected.
     pub metrics: bool,
     /// Number of stored objects in which a bit flips at the end.
@@ -220,6 +222,7 @@ impl Draw {
             short_window: None,
             deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
             has_copy: false,
+            has_channels: false,
             metrics: false,
             rot: 0,
             slices: None,

@@ -220,6 +220,12 @@ fn a_copy_that_fails_and_lags_offers_only_what_it_has_and_misses_nothing() {
 }
 
 #[test]
+fn every_lasting_loss_of_protection_reaches_a_channel_while_any_daemon_lives() {
+    let drill = Some(Drill::Alarm);
+    none_failed(&all(0..2, Options { drill, ..SWARM }));
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_two_processes() {
     let hashes = |threads: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))

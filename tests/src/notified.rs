@@ -31,8 +31,8 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock()
 }
 
-/// Services that accept JSON over HTTP, each at its own path: `/slack`, `/teams`, `/pagerduty`, `/hook`, which accepts
-/// everything, and `/webhook`, which requires the header `Authorization: Bearer` with [`SECRET`]. Dropping it closes the
+/// Services that accept JSON over HTTP, each at its own path: `/slack`, `/teams`, `/pagerduty`, `/heartbeat`, `/hook`, which
+/// accepts everything but alerts about `unwelcome`, and `/webhook`, which requires the header `Authorization: Bearer` with [`SECRET`]. Dropping it closes the
 /// port.
 #[derive(Debug)]
 pub struct Services {
@@ -160,7 +160,8 @@ fn answer(service: &str, head: &str, message: &Value) -> (u16, String) {
     let said = |status, said: &str| (status, said.to_owned());
     let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
     match service {
-        "hook" => said(200, ""),
+        "hook" if message["subject"] == "unwelcome" => said(400, ""),
+        "hook" | "heartbeat" => said(200, ""),
         "webhook" if head.contains(&format!("uthorization: Bearer {SECRET}\r\n")) => said(200, ""),
         "webhook" => said(401, ""),
         "slack" if !message.is_object() => said(400, "invalid_payload"),

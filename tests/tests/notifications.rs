@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use headwater_tests::notified::{MAIL_USER, MailServer, MailTls, PAGER_DUTY_KEY, SECRET, Services};
-use headwater_tests::{TestEnvironment, until};
+use headwater_tests::{Headwater, TestEnvironment, ThreeDaemons, until};
 use serde_json::Value;
 
 /// Number of messages about the stopped deployment that each channel received.
@@ -91,4 +91,102 @@ async fn a_channel_that_fails_is_named_and_gets_its_notification_later_while_the
         "a secret is in the log"
     );
     Ok(())
+}
+
+/// The events of one alert that a service has accepted.
+fn events(services: &Services, service: &str, id: &str) -> Vec<String> {
+    let own = services
+        .taken(service)
+        .into_iter()
+        .filter(|message| message.to_string().contains(&format!("{id}\"")));
+    own.filter_map(|message| {
+        Some(
+            message["event"]
+                .as_str()
+                .or(message["event_action"].as_str())?
+                .to_owned(),
+        )
+    })
+    .collect()
+}
+
+async fn until_told(services: &Services, service: &str, id: &str, wanted: &[&str]) -> Result<()> {
+    let what = format!("{service} to be told {wanted:?} of {id}");
+    let told = until(&what, || async {
+        Ok(Some(events(services, service, id)).filter(|told| told.len() >= wanted.len()))
+    });
+    let told = told.await?;
+    ensure!(told == wanted, "{service} was told {told:?} of {id}");
+    Ok(())
+}
+
+async fn add_stopped(headwater: &Headwater, name: &str) -> Result<()> {
+    let source = format!("mongodb://127.0.0.1:{}/?replicaSet={name}", headwater.port());
+    headwater.json(&["deployment", "add", name, "--uri", &source]).await?;
+    headwater.json(&["deployment", "stop", name]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missed_episode_pages_nobody_and_a_rejected_message_or_address_holds_up_no_other() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (services, mails) = (Services::start().await?, MailServer::start(MailTls::None).await?);
+    let mut headwater = env
+        .headwater()?
+        .with_env("HEADWATER_ALERTS_WEBHOOK", &services.url("hook"))
+        .with_env("HEADWATER_ALERTS_PAGER_DUTY_KEY", PAGER_DUTY_KEY)
+        .with_env("HEADWATER_ALERTS_PAGER_DUTY_URL", &services.url("pagerduty"))
+        .with_env("HEADWATER_ALERTS_EMAIL", "nobody@example.com,dba@example.com")
+        .with_env("HEADWATER_ALERTS_EMAIL_FROM", "backup@example.com")
+        .with_env(
+            "HEADWATER_ALERTS_SMTP",
+            &format!("smtp://{MAIL_USER}:{SECRET}@{}", mails.address()),
+        );
+    headwater.start_daemon().await?;
+    let id = "stopped:shop";
+    services.busy(Some("hook"));
+    add_stopped(&headwater, "shop").await?;
+    until_told(&services, "pagerduty", id, &["trigger"]).await?;
+    headwater.json(&["deployment", "restart", "shop"]).await?;
+    until_told(&services, "pagerduty", id, &["trigger", "resolve"]).await?;
+    // A channel gets its next notification only after the last one is recorded.
+    add_stopped(&headwater, "unwelcome").await?;
+    until_told(&services, "pagerduty", "stopped:unwelcome", &["trigger"]).await?;
+
+    headwater.daemon()?.kill()?;
+    headwater.start_daemon().await?;
+    headwater.json(&["deployment", "stop", "shop"]).await?;
+    until_told(&services, "pagerduty", id, &["trigger", "resolve", "trigger"]).await?;
+    services.busy(None);
+    until_told(&services, "hook", id, &["end", "begin"]).await?;
+    let mails = mails.mails();
+    ensure!(
+        mails
+            .iter()
+            .any(|mail| mail.to == ["dba@example.com"] && mail.text.contains(id)),
+        "{mails:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_of_three_daemons_notifies_by_itself() -> Result<()> {
+    let (env, services) = (TestEnvironment::new().await?, Services::start().await?);
+    let headwater = env
+        .headwater()?
+        .with_env("HEADWATER_ALERTS_WEBHOOK", &services.url("hook"))
+        .with_env("HEADWATER_ALERTS_HEARTBEAT", &services.url("heartbeat"))
+        .with_env("HEADWATER_ALERTS_NODE_DOWN", "10s");
+    let mut trio = ThreeDaemons::start(headwater, 3).await?;
+    trio.until_whole().await?;
+    let leader = trio.leader().await?;
+    trio.daemon((leader + 1) % 3)?.kill()?;
+    trio.daemon(leader)?.kill()?;
+    until_told(&services, "hook", "no_leader", &["begin"]).await?;
+    let beats = services.taken("heartbeat").len();
+    trio.launch_daemon(leader)?;
+    until("the end of the alert, and a heartbeat", || async {
+        let has_ended = events(&services, "hook", "no_leader").contains(&"end".to_owned());
+        Ok((has_ended && services.taken("heartbeat").len() > beats).then_some(()))
+    })
+    .await
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
+use futures::TryFutureExt;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::submit::submit;
 use headwater_backup::base::work::{Fault, NextStep, Work};
@@ -21,6 +22,8 @@ use crate::tree::{Place, Role, Steps, Supervised};
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often the text of an open alert may change. Its reason may name another port or member at every check.
 const REWORD_EVERY: Duration = Duration::from_secs(60);
+/// The shortest period that services for heartbeats commonly offer.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) struct AlertMonitor(Steps<Watching>);
 
@@ -37,10 +40,11 @@ impl Supervised for AlertMonitor {
 
     async fn build((ctx, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
         let watching = Watching {
+            notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
+            next_heartbeat: Instant::now(),
             ctx,
             survey,
             reworded: BTreeMap::new(),
-            notifier: Notifier::default(),
         };
         Ok(AlertMonitor(Steps::new(watching, place)))
     }
@@ -56,6 +60,22 @@ pub(crate) struct Watching {
     /// The alerts whose text was changed lately.
     reworded: BTreeMap<String, Instant>,
     notifier: Notifier,
+    next_heartbeat: Instant,
+}
+
+impl Watching {
+    /// Only a complete check gets here, so the heartbeat also stops if this actor hangs.
+    fn beat(&mut self) {
+        if let Some(heartbeat) = &self.ctx.tuning.channels.heartbeat
+            && self.next_heartbeat <= Instant::now()
+            && alerts::is_all_well(&self.ctx.control.state())
+        {
+            self.next_heartbeat = Instant::now() + HEARTBEAT_EVERY;
+            let call =
+                heartbeat().unwrap_or_else(|unsent| tracing::warn!("the heartbeat was not sent: {}", unsent.why));
+            drop(self.ctx.host.spawn(call));
+        }
+    }
 }
 
 impl Work for Watching {
@@ -80,7 +100,17 @@ impl Work for Watching {
                 );
             }
         }
-        self.notifier.round(&self.ctx).await;
+        for command in self.notifier.round(&self.ctx.control.state()).await {
+            if let Err(refusal) = submit(&self.ctx.control, command).await {
+                return Ok(NextStep::Retry(
+                    CHECK_EVERY,
+                    format!("a notification could not be recorded: {}", refusal.message),
+                ));
+            }
+        }
+        if next == NextStep::After(CHECK_EVERY) {
+            self.beat();
+        }
         Ok(next)
     }
 }

@@ -4,6 +4,7 @@ pub mod agent_registry;
 mod certificate_reloader;
 mod disk_monitor;
 pub mod failure_detector;
+mod leader_alarm;
 pub mod membership;
 mod pulse;
 pub mod store_guard;

@@ -17,6 +17,7 @@ use crate::deployment::supervisor::DeploymentSupervisor;
 use crate::leader::supervisor::LeaderSupervisor;
 use crate::node::certificate_reloader::CertificateReloader;
 use crate::node::disk_monitor::DiskMonitor;
+use crate::node::leader_alarm::LeaderAlarm;
 use crate::node::membership::Membership;
 use crate::node::store_guard::StoreGuard;
 use crate::node::{Duties, Node};
@@ -130,6 +131,9 @@ impl Children {
                 .clone()
                 .map(|tls| tree.supervise_timer::<CertificateReloader>((node.ctx.host.clone(), tls))),
         );
+        if !node.ctx.tuning.channels.all.is_empty() {
+            permanent.push(tree.supervise_timer::<LeaderAlarm>(node.ctx.clone()));
+        }
         Children {
             seen: node.ctx.control.state(),
             node,

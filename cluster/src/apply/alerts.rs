@@ -3,6 +3,7 @@
 use headwater_model::limits;
 
 use crate::records::alerts::Alert;
+use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
 use crate::text::shorten;
@@ -20,9 +21,18 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &str, subject: &str, text
             "the text of an alert is too long",
         ));
     }
-    state
-        .alerts
-        .insert(id.to_owned(), Alert::begun(kind, subject, text, begun_ms));
+    let mut alert = Alert::begun(kind, subject, text, begun_ms);
+    if let Some(mut former) = state.alerts.remove(id).filter(|_| state.level >= Level::THIRD) {
+        alert.earlier = std::mem::take(&mut former.earlier);
+        alert.earlier.push(former);
+        alert
+            .earlier
+            .retain(|episode| !episode.end_delivered && episode.begun_ms != begun_ms);
+        alert
+            .earlier
+            .drain(..alert.earlier.len().saturating_sub(limits::ALERT_EPISODES_KEPT));
+    }
+    state.alerts.insert(id.to_owned(), alert);
     // The alert that ended longest ago is removed first; open alerts never are.
     while state.alerts.len() > limits::ALERTS_KEPT {
         let ended = state
@@ -52,8 +62,7 @@ pub(crate) fn acknowledge(state: &mut State, id: &str, message: &str) -> Answer 
 }
 
 pub(crate) fn mark_delivered(state: &mut State, id: &str, begun_ms: i64, end: bool, failure: Option<&str>) -> Answer {
-    let alert = find(state, id)?;
-    if alert.begun_ms == begun_ms {
+    if let Some(alert) = episode(find(state, id)?, begun_ms) {
         alert.undelivered = failure.map(|why| shorten(why, limits::FINDING_MAX_BYTES));
         match (failure, end) {
             (Some(_), _) => {}
@@ -62,6 +71,22 @@ pub(crate) fn mark_delivered(state: &mut State, id: &str, begun_ms: i64, end: bo
         }
     }
     Ok(Response::Done)
+}
+
+pub(crate) fn mark_reached(state: &mut State, id: &str, begun_ms: i64, end: bool, recipients: &[String]) -> Answer {
+    if let Some(alert) = episode(find(state, id)?, begun_ms) {
+        for recipient in recipients {
+            *alert.told.entry(recipient.clone()).or_default() |= end;
+        }
+    }
+    Ok(Response::Done)
+}
+
+fn episode(alert: &mut Alert, begun_ms: i64) -> Option<&mut Alert> {
+    match alert.begun_ms == begun_ms {
+        true => Some(alert),
+        false => alert.earlier.iter_mut().find(|earlier| earlier.begun_ms == begun_ms),
+    }
 }
 
 fn find<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Alert, Response> {

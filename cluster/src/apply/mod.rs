@@ -214,6 +214,12 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             end,
             failure,
         } => alerts::mark_delivered(state, id, *begun_ms, *end, failure.as_deref()),
+        Command::AlertReached {
+            id,
+            begun_ms,
+            end,
+            recipients,
+        } => alerts::mark_reached(state, id, *begun_ms, *end, recipients),
         Command::RewrapKey { name, key } => deployments::rewrap(state, name, key),
         Command::Recover { piece } => catalog::import_entry(state, piece),
         Command::SetSharding {

@@ -1,5 +1,7 @@
 //! Alerts, open or ended.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// An alert, open or ended.
@@ -17,19 +19,25 @@ pub struct Alert {
     pub ended_ms: Option<i64>,
     /// The comment of the user who acknowledged it.
     pub acknowledged: Option<String>,
-    /// Whether the webhook was notified of its begin.
+    /// Whether every channel was notified of its begin.
     #[serde(rename = "begin_told")]
     pub begin_delivered: bool,
-    /// Whether the webhook was notified of its end.
+    /// Whether every channel was notified of its end.
     #[serde(rename = "end_told")]
     pub end_delivered: bool,
-    /// Why the last notification of the webhook failed.
+    /// Why the last notification failed.
     #[serde(rename = "untold")]
     pub undelivered: Option<String>,
+    /// The recipients that were notified before all were, with `true` if of the end. Since level 3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub told: BTreeMap<String, bool>,
+    /// Earlier episodes whose end has not reached every channel, the oldest first. Since level 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Alert>,
 }
 
 impl Alert {
-    /// A new alert, about which the webhook was not notified yet.
+    /// A new alert, about which no channel was notified yet.
     pub fn begun(kind: &str, subject: &str, text: &str, begun_ms: i64) -> Self {
         Alert {
             kind: kind.to_owned(),
@@ -41,12 +49,14 @@ impl Alert {
             begin_delivered: false,
             end_delivered: false,
             undelivered: None,
+            told: BTreeMap::new(),
+            earlier: Vec::new(),
         }
     }
 }
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 16] = [
+pub const KINDS: [(&str, &str); 17] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without help"),
@@ -70,6 +80,7 @@ pub const KINDS: [(&str, &str); 16] = [
     ("trash", "a deletion waits in the trash"),
     ("lock_expiring", "the object locks of a store are not extended"),
     ("copy_behind", "a second copy lags, fails or is damaged"),
+    ("channel_failing", "a channel does not take notifications"),
     ("space_low", "a directory of a daemon is nearly full"),
     (
         "unknown_option",

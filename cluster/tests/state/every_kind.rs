@@ -211,6 +211,12 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
         },
         Command::RecordLocks(vec![headwater_cluster::StoreLocks::default()]),
         Command::Copy(headwater_cluster::copies::CopyCommand::TakeEpoch(Epoch(2))),
+        Command::AlertReached {
+            id: "damage:shop/rs0".to_owned(),
+            begun_ms: 1_795_343_100_000,
+            end: false,
+            recipients: vec!["slack".to_owned()],
+        },
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -294,10 +300,11 @@ fn name(command: &Command) -> &'static str {
         Command::Trash(_) => NAMES[67],
         Command::RecordLocks(_) => NAMES[68],
         Command::Copy(_) => NAMES[69],
+        Command::AlertReached { .. } => NAMES[70],
     }
 }
 
-pub const NAMES: [&str; 70] = [
+pub const NAMES: [&str; 71] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -368,4 +375,5 @@ pub const NAMES: [&str; 70] = [
     "Trash",
     "RecordLocks",
     "Copy",
+    "AlertReached",
 ];

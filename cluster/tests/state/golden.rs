@@ -13,7 +13,8 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 14] = [
+const SINCE_0_2_0: [&str; 15] = [
+    "AlertReached",
     "Copy",
     "PublishRepair",
     "ExpectPurges",

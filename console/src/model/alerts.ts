@@ -1,6 +1,6 @@
 import type { AlertView } from "../../generated/api";
 
-const ABOUT_CLUSTER = ["node_down", "space_low", "lock_expiring", "copy_behind"];
+const ABOUT_CLUSTER = ["node_down", "space_low", "lock_expiring", "copy_behind", "channel_failing"];
 
 /** The deployment that an alert is about, if any. */
 export function deploymentOf({ kind, subject }: AlertView) {

@@ -120,7 +120,7 @@ impl Alerts {
     pub(crate) async fn test_channels_here(&self) -> Vec<ChannelTest> {
         let ctx = &self.ctx;
         let alert = test_alert(&ctx.control.state().cluster, self.ctx.now_ms());
-        let tests = ctx.tuning.channels.0.iter().map(|channel| {
+        let tests = ctx.tuning.channels.all.iter().map(|channel| {
             let sending = channel.send(&alert);
             async move {
                 ChannelTest {
@@ -129,7 +129,16 @@ impl Alerts {
                 }
             }
         });
-        join_all(tests).await
+        // Each address of `alerts.email` is a channel here, and users see one with the first error.
+        let mut results = join_all(tests).await;
+        results.dedup_by(|next, first| {
+            let is_same = next.channel == first.channel;
+            if is_same && first.error.is_none() {
+                first.error = next.error.take();
+            }
+            is_same
+        });
+        results
     }
 }
 

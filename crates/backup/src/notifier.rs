@@ -1,36 +1,35 @@
 //! Notifies people of alerts, through every configured channel.
 //!
-//! The control state lists the notifications that are still to be sent, so a new leader goes on with them. A
-//! notification counts as sent once every channel has accepted it. Which channels have accepted it already is in the
-//! leader's memory only, so a new leader may repeat it, with the same id and the same instant.
+//! A channel gets the difference between what it was told and the present, and no history. So of an episode that it missed it
+//! gets only the end, which pages nobody. The control state records what each channel was told; below feature level 3 only
+//! what all were told, and a new leader may repeat the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use headwater_cluster::alerts::{self, Alert};
 use headwater_cluster::times::rfc3339;
-use headwater_cluster::{Command, State};
-use headwater_host::Backoff;
-use headwater_model::limits::FINDING_MAX_BYTES;
+use headwater_cluster::{Command, Level, State};
+use headwater_host::spawn::Task;
+use headwater_host::{Backoff, Host};
+use headwater_model::limits::{FINDING_MAX_BYTES, MISSED_ALERT_NEWS_MS};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use headwater_protocol::redact;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::base::channels::{Channel, NotifyError};
-use crate::base::context::NodeContext;
-use crate::base::submit::submit;
 
 /// The most notifications that one channel gets in one round; a burst is spread over several rounds.
 const AT_ONCE: usize = 16;
-/// How long a channel may send in one round. The next round begins only after the slowest channel.
-const TURN: Duration = Duration::from_secs(10);
+/// How long a round waits for the channels. A slower one goes on by itself, and a later round takes its results.
+const TURN: Duration = Duration::from_secs(1);
 /// The pause after a first failure; it doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest pause, so that notifications arrive soon after a channel works again.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
-/// The start or the end of an alert.
+/// The start or the end of an episode of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Notice {
     id: String,
@@ -38,181 +37,219 @@ struct Notice {
     is_end: bool,
 }
 
-/// What the leader remembers of one channel.
-#[derive(Debug, Default)]
+/// A notice that some channel may lack.
+struct Open<'a> {
+    notice: Notice,
+    episode: &'a Alert,
+    /// The present episode of the same alert, if that is another one and open.
+    successor: Option<&'a Alert>,
+}
+
+impl Open<'_> {
+    fn is_owed_to(&self, recipient: &str, now_ms: i64) -> bool {
+        let knows_start = |episode: &Alert| episode.begin_delivered || episode.told.contains_key(recipient);
+        let Some(ended_ms) = self.episode.ended_ms else {
+            return !knows_start(self.episode);
+        };
+        // All episodes have one id, so this end would resolve the incident of the successor.
+        self.episode.told.get(recipient) != Some(&true)
+            && !self.successor.is_some_and(knows_start)
+            && (knows_start(self.episode) || now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
+    }
+}
+
+/// The notices that not every channel is known to have. Open alerts come first, each after the ends of its earlier episodes.
+fn open_notices(state: &State) -> Vec<Open<'_>> {
+    let mut alerts: Vec<_> = state.alerts.iter().collect();
+    alerts.sort_by_key(|(_, alert)| (alert.ended_ms, alert.begun_ms));
+    let mut all = Vec::new();
+    for (id, alert) in alerts {
+        let earlier = alert
+            .earlier
+            .iter()
+            .map(|episode| (episode, alert.ended_ms.is_none().then_some(alert)));
+        for (episode, successor) in earlier.chain([(alert, None)]) {
+            let (begun_ms, is_end) = (episode.begun_ms, episode.ended_ms.is_some());
+            if !(episode.end_delivered || episode.begin_delivered && !is_end) {
+                all.push(Open {
+                    notice: Notice {
+                        id: id.clone(),
+                        begun_ms,
+                        is_end,
+                    },
+                    episode,
+                    successor,
+                });
+            }
+        }
+    }
+    all
+}
+
+type Results = Vec<(Notice, Result<(), NotifyError>)>;
+
+/// Sends notices in their order, up to the first failure of the channel itself.
+async fn send(channel: Arc<dyn Channel>, due: Vec<(Notice, AlertView)>) -> Results {
+    let mut results = Vec::new();
+    for (notice, alert) in due {
+        let result = channel.send(&alert).await;
+        if let Err(unsent) = &result {
+            tracing::warn!(
+                alert = notice.id,
+                channel = channel.name(),
+                "a notification was not sent: {}",
+                unsent.why
+            );
+        }
+        let is_failing = result.as_ref().is_err_and(|unsent| !unsent.is_rejection);
+        results.push((notice, result));
+        if is_failing {
+            break;
+        }
+    }
+    results
+}
+
+/// What the sender remembers of one channel.
+#[derive(Default)]
 struct Progress {
-    /// The notifications that it has accepted and other channels have not.
+    /// The notices that it has accepted.
     taken: BTreeSet<Notice>,
-    /// Why the last notification failed.
+    /// Those that it has rejected, with the reason. They are tried again only after a restart, which may bring other settings.
+    rejected: BTreeMap<Notice, String>,
+    /// Why the channel fails.
     failure: Option<String>,
     /// Counts the failures since the last success.
     backoff: Option<Backoff>,
     next_try: Option<Instant>,
+    sending: Option<Task<Results>>,
 }
 
 impl Progress {
-    fn succeeded(&mut self, notice: &Notice) {
-        self.taken.insert(notice.clone());
-        (self.failure, self.backoff, self.next_try) = (None, None, None);
-    }
-
-    fn failed(&mut self, unsent: NotifyError, now: Instant) {
-        let backoff = self
-            .backoff
-            .get_or_insert_with(|| Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
-        let asked = unsent.pause.unwrap_or_default().min(BACKOFF_MAX);
-        self.next_try = Some(now + backoff.next_pause().max(asked));
-        self.failure = Some(unsent.why);
-    }
-
-    /// The notifications that the channel gets now; none during the pause after a failure.
-    fn due<'a>(&self, notices: &'a [(Notice, AlertView)], now: Instant) -> Vec<&'a (Notice, AlertView)> {
-        if self.next_try.is_some_and(|at| now < at) {
-            return Vec::new();
-        }
-        let missing = notices.iter().filter(|(notice, _)| !self.taken.contains(notice));
-        missing.take(AT_ONCE).collect()
-    }
-
-    /// Sends the due notifications, oldest first, up to the first failure.
-    async fn turn(&mut self, channel: &dyn Channel, notices: &[(Notice, AlertView)]) {
-        let began = Instant::now();
-        for (notice, alert) in self.due(notices, began) {
-            match channel.send(alert).await {
-                Ok(()) => self.succeeded(notice),
-                Err(unsent) => {
-                    let (alert, channel) = (&notice.id, channel.name());
-                    tracing::warn!(alert, channel, "a notification is tried again later: {}", unsent.why);
-                    return self.failed(unsent, Instant::now());
-                }
+    fn record(&mut self, notice: Notice, result: Result<(), NotifyError>, now: Instant) {
+        match result {
+            Ok(()) => {
+                self.taken.insert(notice);
+                (self.failure, self.backoff, self.next_try) = (None, None, None);
             }
-            if began.elapsed() > TURN {
-                return;
+            Err(unsent) if unsent.is_rejection => _ = self.rejected.insert(notice, unsent.why),
+            Err(unsent) => {
+                let backoff = self
+                    .backoff
+                    .get_or_insert_with(|| Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
+                let asked = unsent.pause.unwrap_or_default().min(BACKOFF_MAX);
+                self.next_try = Some(now + backoff.next_pause().max(asked));
+                self.failure = Some(unsent.why);
             }
         }
     }
+
+    /// Whether a notice is sent now; none is during the pause after a failure.
+    fn is_due(&self, notice: &Notice, now: Instant) -> bool {
+        self.next_try.is_none_or(|at| at <= now) && !self.taken.contains(notice) && !self.rejected.contains_key(notice)
+    }
 }
 
-/// The progress of a notification.
-#[derive(Debug, PartialEq, Eq)]
-enum DeliveryState {
-    /// Every channel has accepted it.
-    Sent,
-    /// Some channels have not had their turn.
-    Waiting,
-    /// These channels fail, each with the reason.
-    Failing(String),
+/// Joins the reasons of failing channels. The control state truncates longer texts, so each gets an equal part.
+fn joined(reasons: &BTreeSet<String>) -> Option<String> {
+    let max_bytes = FINDING_MAX_BYTES.checked_div(reasons.len())?.saturating_sub("; ".len());
+    let short = reasons.iter().map(|why| &why[..why.floor_char_boundary(max_bytes)]);
+    Some(short.collect::<Vec<_>>().join("; "))
 }
 
-/// What the leader remembers of all channels.
-#[derive(Debug, Default)]
+/// Sends notices through all channels at once.
 pub struct Notifier {
-    progress: Vec<Progress>,
-    /// The reasons that the control state has, by the id of the alert.
-    recorded: BTreeMap<String, String>,
+    host: Host,
+    channels: Vec<(Arc<dyn Channel>, Progress)>,
 }
 
 impl Notifier {
-    /// Sends the open notifications, through all channels at once, and records the result in the control state.
-    pub async fn round(&mut self, ctx: &NodeContext) {
-        let channels = &ctx.tuning.channels.0;
-        if channels.is_empty() {
-            return;
-        }
-        let control = &ctx.control;
-        let notices = unsent(&control.state());
-        self.remember_only(&notices);
-        self.progress.resize_with(channels.len(), Progress::default);
-        let turns = channels.iter().zip(&mut self.progress);
-        join_all(turns.map(|(channel, progress)| progress.turn(channel.as_ref(), &notices))).await;
-
-        let names: Vec<&str> = channels.iter().map(|channel| channel.name()).collect();
-        for (notice, _) in &notices {
-            let failure = match self.standing(notice, &names) {
-                DeliveryState::Waiting => continue,
-                DeliveryState::Failing(why) if self.recorded.get(&notice.id) == Some(&why) => continue,
-                DeliveryState::Failing(why) => Some(why),
-                DeliveryState::Sent => None,
-            };
-            let command = Command::AlertDelivered {
-                id: notice.id.clone(),
-                begun_ms: notice.begun_ms,
-                end: notice.is_end,
-                failure: failure.clone(),
-            };
-            if let Err(refusal) = submit(control, command).await {
-                tracing::debug!(
-                    "the result of a notification could not be recorded: {}",
-                    refusal.message
-                );
-                return;
-            }
-            match failure {
-                Some(why) => drop(self.recorded.insert(notice.id.clone(), why)),
-                None => drop(self.recorded.remove(&notice.id)),
-            }
-        }
-    }
-
-    /// Forgets notifications that no longer wait for any channel.
-    fn remember_only(&mut self, notices: &[(Notice, AlertView)]) {
-        let waiting: BTreeSet<&Notice> = notices.iter().map(|(notice, _)| notice).collect();
-        for progress in &mut self.progress {
-            progress.taken.retain(|notice| waiting.contains(notice));
-        }
-        let ids: BTreeSet<&str> = waiting.iter().map(|notice| notice.id.as_str()).collect();
-        self.recorded.retain(|id, _| ids.contains(id.as_str()));
-    }
-
-    fn standing(&self, notice: &Notice, names: &[&str]) -> DeliveryState {
-        let missing = names.iter().zip(&self.progress);
-        let missing: Vec<_> = missing
-            .filter(|(_, progress)| !progress.taken.contains(notice))
+    /// Starts without memory.
+    pub fn new(host: Host, channels: &[Arc<dyn Channel>]) -> Notifier {
+        let channels = channels
+            .iter()
+            .map(|channel| (channel.clone(), Progress::default()))
             .collect();
-        let reasons = missing.iter().filter_map(|(name, progress)| {
-            let why = progress.failure.as_ref()?;
-            Some(format!("{name}: {why}"))
-        });
-        let reasons: Vec<String> = reasons.collect();
-        match (missing.is_empty(), reasons.len()) {
-            (true, _) => DeliveryState::Sent,
-            (false, 0) => DeliveryState::Waiting,
-            (false, count) => {
-                // The control state truncates longer texts, so every channel gets an equal part.
-                let max_bytes = FINDING_MAX_BYTES / count - "; ".len();
-                let short = reasons.iter().map(|why| &why[..why.floor_char_boundary(max_bytes)]);
-                DeliveryState::Failing(short.collect::<Vec<_>>().join("; "))
+        Notifier { host, channels }
+    }
+
+    /// Sends what is owed, and returns the commands that record the results.
+    pub async fn round(&mut self, state: &State) -> Vec<Command> {
+        let (mut open, now, now_ms) = (open_notices(state), Instant::now(), self.host.clock.now_ms());
+        // A channel that is configured later gets what is open by then.
+        open.retain(|one| !self.channels.is_empty() || one.episode.undelivered.is_some());
+        let waiting: BTreeSet<_> = open.iter().map(|one| &one.notice).collect();
+        for (channel, progress) in &mut self.channels {
+            progress.taken.retain(|notice| waiting.contains(notice));
+            progress.rejected.retain(|notice, _| waiting.contains(notice));
+            let due = open
+                .iter()
+                .filter(|one| one.is_owed_to(channel.recipient(), now_ms) && progress.is_due(&one.notice, now));
+            let message = |one: &Open<'_>| {
+                (
+                    one.notice.clone(),
+                    AlertView {
+                        undelivered: None,
+                        ..view(state, &one.notice.id, one.episode)
+                    },
+                )
+            };
+            let due: Vec<_> = due.take(AT_ONCE).map(message).collect();
+            if progress.sending.is_none() && !due.is_empty() {
+                progress.sending = Some(self.host.spawn(send(channel.clone(), due)));
             }
         }
+        for (_, progress) in &mut self.channels {
+            if let Some(sending) = &mut progress.sending
+                && let Ok(results) = timeout_at(now + TURN, sending).await
+            {
+                progress.sending = None;
+                for (notice, result) in results.unwrap_or_default() {
+                    progress.record(notice, result, Instant::now());
+                }
+            }
+        }
+        open.iter()
+            .flat_map(|one| self.records(one, state.level, now_ms))
+            .collect()
     }
-}
 
-/// The open notifications, in the order in which the events happened. The start of an alert comes before its end.
-fn unsent(state: &State) -> Vec<(Notice, AlertView)> {
-    let mut all = Vec::new();
-    for (id, alert) in &state.alerts {
-        let mut add = |at_ms: i64, event: AlertEvent| {
-            let notice = Notice {
+    /// The commands that record which channels have a notice, and why the others have not.
+    fn records(&self, one: &Open<'_>, level: Level, now_ms: i64) -> Vec<Command> {
+        let Notice {
+            id,
+            begun_ms,
+            is_end: end,
+        } = one.notice.clone();
+        let owed = self
+            .channels
+            .iter()
+            .filter(|(channel, _)| one.is_owed_to(channel.recipient(), now_ms));
+        let (told, missing): (Vec<_>, Vec<_>) = owed.partition(|(_, progress)| progress.taken.contains(&one.notice));
+        let reasons = missing.iter().filter_map(|(channel, progress)| {
+            let why = progress.rejected.get(&one.notice).or(progress.failure.as_ref())?;
+            Some(format!("{}: {why}", channel.name()))
+        });
+        let (failure, mut commands) = (joined(&reasons.collect()), Vec::new());
+        if !missing.is_empty() && !told.is_empty() && level >= Level::THIRD {
+            let recipients = told.iter().map(|(channel, _)| channel.recipient().to_owned()).collect();
+            commands.push(Command::AlertReached {
                 id: id.clone(),
-                begun_ms: alert.begun_ms,
-                is_end: event == AlertEvent::End,
-            };
-            let view = AlertView {
-                event,
-                undelivered: None,
-                ..view(state, id, alert)
-            };
-            all.push((at_ms, notice, view));
-        };
-        if !alert.begin_delivered {
-            add(alert.begun_ms, AlertEvent::Begin);
+                begun_ms,
+                end,
+                recipients,
+            });
         }
-        if let Some(ended_ms) = alert.ended_ms.filter(|_| !alert.end_delivered) {
-            add(ended_ms.max(alert.begun_ms), AlertEvent::End);
+        if missing.is_empty() || failure.is_some() && failure != one.episode.undelivered {
+            commands.push(Command::AlertDelivered {
+                id,
+                begun_ms,
+                end,
+                failure,
+            });
         }
+        commands
     }
-    all.sort_by(|(at, notice, _), (other_at, other, _)| (at, notice).cmp(&(other_at, other)));
-    all.into_iter().map(|(_, notice, view)| (notice, view)).collect()
 }
 
 /// An alert as users see it.
@@ -238,99 +275,105 @@ pub fn view(state: &State, id: &str, alert: &Alert) -> AlertView {
 
 #[cfg(test)]
 mod tests {
-    use headwater_cluster::alerts::Alert;
+    use headwater_cluster::apply;
 
     use super::*;
 
-    fn state() -> State {
-        let alert = |begun_ms, ended_ms, begin_delivered| Alert {
-            ended_ms,
-            begin_delivered,
-            ..Alert::begun("damage", "shop/rs0", "", begun_ms)
-        };
-        let mut state = State::default();
-        state.alerts.insert("a".into(), alert(5, Some(9), false));
-        state.alerts.insert("b".into(), alert(3, None, false));
-        state.alerts.insert("c".into(), alert(1, Some(4), true));
-        state.alerts.insert("d".into(), alert(7, Some(7), false));
-        state
-    }
-
-    #[test]
-    fn begins_are_sent_before_ends_and_older_ones_first() {
-        let sent: Vec<_> = unsent(&state())
-            .into_iter()
-            .map(|(notice, view)| (notice.id, view.event))
-            .collect();
-        let (begin, end) = (AlertEvent::Begin, AlertEvent::End);
-        let want = [
-            ("b", begin),
-            ("c", end),
-            ("a", begin),
-            ("d", begin),
-            ("d", end),
-            ("a", end),
-        ];
-        assert_eq!(sent, want.map(|(id, event)| (id.to_owned(), event)));
-    }
-
-    #[test]
-    fn a_channel_that_fails_neither_holds_up_the_others_nor_makes_them_repeat_anything() {
-        let (notices, now) = (unsent(&state()), Instant::now());
-        let after = |seconds| now + Duration::from_secs(seconds);
-        let first = &notices[0].0;
-        let names = ["slack", "email"];
-        let mut notifier = Notifier::default();
-        notifier.progress.resize_with(2, Progress::default);
-        assert_eq!(notifier.standing(first, &names), DeliveryState::Waiting);
-
-        assert_eq!(notifier.progress[0].due(&notices, now).len(), notices.len());
-        for (notice, _) in &notices {
-            notifier.progress[0].succeeded(notice);
+    fn episode(state: &mut State, id: &str, begun_ms: i64, ended_ms: Option<i64>) {
+        let (id, kind, subject, text) = (id.to_owned(), "damage".to_owned(), "shop/rs0".to_owned(), String::new());
+        apply(
+            state,
+            &Command::BeginAlert {
+                id: id.clone(),
+                kind,
+                subject,
+                text,
+                begun_ms,
+            },
+        );
+        if let Some(ended_ms) = ended_ms {
+            apply(state, &Command::EndAlert { id, ended_ms });
         }
-        let unsent = NotifyError {
-            why: "busy".to_owned(),
-            pause: Some(Duration::from_secs(7)),
-        };
-        notifier.progress[1].failed(unsent, now);
-        let failing = DeliveryState::Failing("email: busy".to_owned());
-        assert_eq!(notifier.standing(first, &names), failing);
-        assert!(
-            notifier.progress[0].due(&notices, after(7)).is_empty(),
-            "it received all"
-        );
-        assert!(
-            notifier.progress[1].due(&notices, after(6)).is_empty(),
-            "it asked for a pause"
-        );
-        assert_eq!(notifier.progress[1].due(&notices, after(7)).len(), notices.len());
+    }
 
-        notifier.progress[1].succeeded(first);
-        assert_eq!(notifier.standing(first, &names), DeliveryState::Sent);
-        assert_eq!(notifier.standing(&notices[1].0, &names), DeliveryState::Waiting);
-        notifier.remember_only(&notices[1..]);
-        assert!(!notifier.progress[0].taken.contains(first));
-        assert_eq!(notifier.progress[0].taken.len(), notices.len() - 1);
+    fn told_start(state: &mut State, id: &str, begun_ms: i64) {
+        apply(
+            state,
+            &Command::AlertReached {
+                id: id.to_owned(),
+                begun_ms,
+                end: false,
+                recipients: vec!["slack".to_owned()],
+            },
+        );
+    }
+
+    fn owed(state: &State, recipient: &str, now_ms: i64) -> Vec<(i64, bool)> {
+        let all = open_notices(state)
+            .into_iter()
+            .filter(|one| one.is_owed_to(recipient, now_ms));
+        all.map(|one| (one.notice.begun_ms, one.notice.is_end)).collect()
     }
 
     #[test]
-    fn a_pause_doubles_up_to_five_minutes_and_every_reason_gets_an_equal_part() {
-        let (mut notifier, now) = (Notifier::default(), Instant::now());
-        notifier.progress.resize_with(2, Progress::default);
-        let pauses = (0..11).map(|_| {
-            notifier.progress[0].failed("ö".repeat(2000).into(), now);
-            (notifier.progress[0].next_try.unwrap() - now).as_secs()
-        });
-        assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        notifier.progress[1].failed("refused".to_owned().into(), now);
-        let notice = &unsent(&state())[0].0;
-        let DeliveryState::Failing(why) = notifier.standing(notice, &["slack", "email"]) else {
-            panic!("both fail")
+    fn a_channel_gets_the_difference_to_the_present_and_no_start_of_what_is_over() {
+        let mut state = State {
+            level: Level::THIRD,
+            ..State::default()
         };
+        episode(&mut state, "a", 1, Some(2));
+        episode(&mut state, "b", 3, Some(4));
+        episode(&mut state, "b", 5, None);
+        told_start(&mut state, "a", 1);
+        told_start(&mut state, "b", 5);
+        assert_eq!(owed(&state, "teams", 6), [(3, true), (5, false), (1, true)]);
+        assert_eq!(owed(&state, "slack", 6), [(1, true)]);
+        assert_eq!(owed(&state, "teams", 6 + MISSED_ALERT_NEWS_MS), [(5, false)]);
+        assert_eq!(owed(&state, "slack", 6 + MISSED_ALERT_NEWS_MS), [(1, true)]);
+    }
+
+    #[test]
+    fn a_failure_pauses_the_channel_and_a_rejection_concerns_one_notice() {
+        let (mut progress, now) = (Progress::default(), Instant::now());
+        let [one, other] = [1, 2].map(|begun_ms| Notice {
+            id: "a".to_owned(),
+            begun_ms,
+            is_end: false,
+        });
+        let (busy, after) = (NotifyError::from("busy".to_owned()), |seconds| {
+            now + Duration::from_secs(seconds)
+        });
+        progress.record(
+            one.clone(),
+            Err(NotifyError {
+                is_rejection: true,
+                ..busy.clone()
+            }),
+            now,
+        );
+        assert!(!progress.is_due(&one, after(1000)) && progress.is_due(&other, now));
+        progress.record(
+            other.clone(),
+            Err(NotifyError {
+                pause: Some(Duration::from_secs(7)),
+                ..busy.clone()
+            }),
+            now,
+        );
+        assert!(!progress.is_due(&other, after(6)) && progress.is_due(&other, after(7)));
+        let pauses = (0..10).map(|_| {
+            progress.record(other.clone(), Err(busy.clone()), now);
+            (progress.next_try.unwrap() - now).as_secs()
+        });
+        assert_eq!(pauses.collect::<Vec<_>>(), [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+    }
+
+    #[test]
+    fn every_reason_gets_an_equal_part() {
+        let why = joined(&[format!("email: {}", "ö".repeat(2000)), "slack: refused".to_owned()].into()).unwrap();
         assert!(
-            why.starts_with("slack: ö") && why.ends_with("; email: refused"),
+            why.starts_with("email: ö") && why.ends_with("; slack: refused") && why.len() <= FINDING_MAX_BYTES,
             "{why}"
         );
-        assert!(why.len() <= FINDING_MAX_BYTES, "{}", why.len());
     }
 }

@@ -390,6 +390,10 @@ pub const REPAIRED_MAX_BYTES: u64 = 16 * REPAIR_BYTES;
 pub const REPAIRS_KEPT_PER_SET: usize = 512;
 /// Alerts that are kept, open ones included.
 pub const ALERTS_KEPT: usize = 500;
+/// Earlier episodes of an alert that are kept for a failing channel. More would say nothing but that the alert flaps.
+pub const ALERT_EPISODES_KEPT: usize = 4;
+/// For how long after its end a channel is told of an episode that it has missed. A day later, that is no news.
+pub const MISSED_ALERT_NEWS_MS: i64 = 86_400_000;
 /// Holds of one deployment that are kept, released ones included.
 pub const HOLDS_KEPT: usize = 100;
 /// Entries in the trash. Each has an open alert, and retention reads all of them. Beyond this number deletions are

@@ -1,4 +1,4 @@
-//! E-mail: one plain-text mail to all recipients, sent through a mail server by SMTP.
+//! E-mail: one plain-text mail, sent by SMTP to each recipient by itself, so that a rejected address holds up no other.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,6 +10,7 @@ use headwater_backup::base::channels::{Channel, NotifyError, TEST};
 use headwater_config::channels::{self, Encryption, Smtp};
 use headwater_host::WallClock;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
+use lettre::address::{Address, Envelope};
 use lettre::message::header::{HeaderName, HeaderValue};
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::Credentials;
@@ -26,23 +27,25 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// Longest subject, in characters: a little more than lists of mails show.
 const SUBJECT_MOST: usize = 150;
 
-/// The channel for e-mail.
+/// The channel for one e-mail address.
 pub struct Email {
     server: AsyncSmtpTransport<Tokio1Executor>,
     from: Mailbox,
+    /// All addresses, for the header.
     to: Vec<Mailbox>,
+    recipient: Address,
     clock: Arc<dyn WallClock>,
 }
 
 impl Email {
-    /// Creates the channel; it does not connect yet. With TLS, the mail server needs a certificate of an authority that the
+    /// Creates the channels; none connects yet. With TLS, the mail server needs a certificate of an authority that the
     /// system trusts, or of one in `ca_pem`.
-    pub fn new(
+    pub fn each(
         settings: &channels::Email,
         ca_pem: Option<&[u8]>,
         own_name: &str,
-        clock: Arc<dyn WallClock>,
-    ) -> anyhow::Result<Self> {
+        clock: &Arc<dyn WallClock>,
+    ) -> anyhow::Result<Vec<Self>> {
         let mailbox = |setting: &str, name: Option<&str>, address: &str| -> anyhow::Result<Mailbox> {
             let address = address
                 .parse()
@@ -50,12 +53,17 @@ impl Email {
             Ok(Mailbox::new(name.map(str::to_owned), address))
         };
         let to = settings.to.iter().map(|address| mailbox("alerts.email", None, address));
-        Ok(Email {
-            server: server(&settings.smtp, ca_pem, own_name).context("alerts.smtp cannot be used")?,
-            from: mailbox("alerts.emailFrom", Some("Headwater"), &settings.from)?,
-            to: to.collect::<Result<_, _>>()?,
-            clock,
-        })
+        let to: Vec<Mailbox> = to.collect::<Result<_, _>>()?;
+        let server = server(&settings.smtp, ca_pem, own_name).context("alerts.smtp cannot be used")?;
+        let from = mailbox("alerts.emailFrom", Some("Headwater"), &settings.from)?;
+        let one = |recipient: &Mailbox| Email {
+            server: server.clone(),
+            from: from.clone(),
+            to: to.clone(),
+            recipient: recipient.email.clone(),
+            clock: clock.clone(),
+        };
+        Ok(to.iter().map(one).collect())
     }
 }
 
@@ -64,14 +72,21 @@ impl Channel for Email {
         "email"
     }
 
+    fn recipient(&self) -> &str {
+        self.recipient.as_ref()
+    }
+
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.clock.now_ms().unsigned_abs());
         let mail = mail(alert, &self.from, &self.to, now);
+        let envelope = Envelope::new(Some(self.from.email.clone()), vec![self.recipient.clone()]);
         let server = self.server.clone();
         async move {
-            let mail = mail.map_err(|error| format!("the mail cannot be written: {error}"))?;
+            let (mail, envelope) = mail
+                .and_then(|mail| Ok((mail.formatted(), envelope?)))
+                .map_err(|error| format!("the mail cannot be written: {error}"))?;
             // The library limits each step only, so a slow server could take several times as long.
-            match tokio::time::timeout(DEADLINE, server.send(mail)).await {
+            match tokio::time::timeout(DEADLINE, server.send_raw(&envelope, &mail)).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(why(error.status().map(u16::from), &error.to_string()).into()),
                 Err(_) => Err(why(None, "timed out").into()),

@@ -143,6 +143,7 @@ impl Endpoint {
             Err(NotifyError {
                 why: why(&Answer::new(status, &String::from_utf8_lossy(&said))),
                 pause: pause.map(Duration::from_secs),
+                is_rejection: matches!(status.as_u16(), 400 | 413 | 422),
             })
         }
     }

@@ -13,7 +13,7 @@ mod text;
 
 use std::sync::Arc;
 
-use headwater_backup::base::channels::{Channel, Channels};
+use headwater_backup::base::channels::{Channel, Channels, Heartbeat};
 use headwater_config::channels;
 use headwater_host::Host;
 
@@ -53,7 +53,21 @@ pub fn channels(
         }));
     }
     if let Some(email) = &settings.email {
-        found.push(Arc::new(Email::new(email, ca_pem, own_name, host.clock.clone())?));
+        for recipient in Email::each(email, ca_pem, own_name, &host.clock)? {
+            found.push(Arc::new(recipient));
+        }
     }
-    Ok(Channels(found))
+    let heartbeat = settings
+        .heartbeat
+        .as_ref()
+        .map(|url| endpoint("alerts.heartbeat", url))
+        .transpose()?;
+    let heartbeat = heartbeat.map(|endpoint| -> Heartbeat {
+        Arc::new(move || {
+            Box::pin(endpoint.post(&serde_json::json!({}), |answer| {
+                format!("it answered {}", answer.status)
+            }))
+        })
+    });
+    Ok(Channels { all: found, heartbeat })
 }

@@ -69,8 +69,8 @@ fn channel(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Arc<dyn Channel> {
     };
     let settings = Settings::resolve(&sources).unwrap();
     let mut channels = channels(&settings.channels, ca_pem, "backup1", &Host::real().unwrap()).unwrap();
-    assert_eq!(channels.0.len(), 1, "{channels:?}");
-    channels.0.remove(0)
+    assert_eq!(channels.all.len(), 1, "{channels:?}");
+    channels.all.remove(0)
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn a_refusal_names_its_cure_and_no_secrets() {
         ),
     ] {
         let settings: Vec<_> = settings.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let NotifyError { why, pause } = channel(&settings, None).send(&begin()).await.unwrap_err();
+        let NotifyError { why, pause, .. } = channel(&settings, None).send(&begin()).await.unwrap_err();
         assert!(why.contains(cure) && pause.is_none(), "{why}");
         assert!(!why.contains(SECRET) && !why.contains(&wrong_key), "{why}");
     }
@@ -159,10 +159,10 @@ async fn a_mail_server_takes_mail_with_and_without_tls() {
         ("smtps", MailTls::Implicit(tls()), true),
     ] {
         let server = MailServer::start(spoken).await.unwrap();
-        let to = "a@example.com,b@example.com";
+        let to = "a@example.com";
         assert_eq!(mailed(scheme, &server, to, SECRET, &trusted).await, Ok(()));
         let mail = server.mails().remove(0);
-        assert_eq!(mail.to, ["a@example.com", "b@example.com"]);
+        assert_eq!(mail.to, [to]);
         assert_eq!(mail.is_encrypted, is_encrypted);
         assert!(
             mail.text.contains("Subject: Headwater alert: shop/rs0"),

@@ -76,6 +76,15 @@ pub fn state_of(id: &str, kind: &str) -> Option<BackupState> {
     }
 }
 
+/// Whether the heartbeat is sent: no backup is unprotected and no channel fails, unless a user knows of it.
+pub fn is_all_well(state: &State) -> bool {
+    let mut unknown = state
+        .alerts
+        .iter()
+        .filter(|(_, alert)| alert.ended_ms.is_none() && alert.acknowledged.is_none());
+    unknown.all(|(id, alert)| alert.kind != "channel_failing" && state_of(id, &alert.kind).is_none())
+}
+
 /// The conditions whose alerts are open. After a restart of the daemon these hold until an agent reports again.
 pub fn open_conditions(state: &State, subject: &str) -> Vec<Condition> {
     let open = state

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::limits::SPACE_LOW_PERCENT;
+use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
 use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
@@ -181,6 +181,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             .iter()
             .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, now_ms)),
     );
+    found.extend(channel_failing(state, now_ms));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -378,6 +379,31 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
             format!("copy {name}"),
             &format!("{why}. `headwater status` shows how far the copy reaches"),
         )
+    })
+}
+
+/// A notification that is this late has failed several times, even if its alert had a delay of five minutes.
+const NOTIFICATION_LATE_MS: i64 = 600_000;
+
+/// The other channels tell of one that fails. That this alert does not reach it keeps no alert open.
+fn channel_failing(state: &State, now_ms: i64) -> Option<Trouble> {
+    let mut late = state.alerts.values().filter(|alert| {
+        alert.kind != "channel_failing"
+            && now_ms
+                - alert
+                    .ended_ms
+                    .filter(|_| alert.begin_delivered)
+                    .unwrap_or(alert.begun_ms)
+                >= NOTIFICATION_LATE_MS
+            && alert
+                .ended_ms
+                .is_none_or(|ended_ms| now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
+    });
+    let why = late.find_map(|alert| alert.undelivered.as_ref())?;
+    let text = format!("a notification was not sent: {why}. `headwater alerts test` tries every channel");
+    Some(Trouble {
+        id: "channel_failing".to_owned(),
+        ..Trouble::new("channel_failing", "the channels".to_owned(), &text)
     })
 }
 

@@ -8,6 +8,6 @@ mod condition;
 mod evaluate;
 mod plan;
 
-pub use condition::{Condition, open_conditions, state_of};
+pub use condition::{Condition, is_all_well, open_conditions, state_of};
 pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, Trouble, damage, evaluate, stopped};
 pub use plan::plan;

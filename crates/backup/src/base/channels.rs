@@ -14,6 +14,11 @@ pub const TEST: &str = "test";
 pub trait Channel: Send + Sync {
     /// The name of the channel for users, without spaces.
     fn name(&self) -> &'static str;
+    /// Tells apart the channels of one name.
+    fn recipient(&self) -> &str {
+        self.name()
+    }
+
     /// Sends the start or the end of an alert. Returns once the receiver has accepted it.
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>>;
 }
@@ -25,22 +30,36 @@ pub struct NotifyError {
     pub why: String,
     /// How long the receiver asks to wait before the next attempt.
     pub pause: Option<Duration>,
+    /// Whether the receiver rejects this very message, and may accept others.
+    pub is_rejection: bool,
 }
 
 impl From<String> for NotifyError {
     fn from(why: String) -> Self {
-        NotifyError { why, pause: None }
+        NotifyError {
+            why,
+            pause: None,
+            is_rejection: false,
+        }
     }
 }
 
+/// Calls a service that raises the alarm when the calls stop.
+pub type Heartbeat = Arc<dyn Fn() -> BoxFuture<'static, Result<(), NotifyError>> + Send + Sync>;
+
 /// Every configured channel. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Channels(pub Vec<Arc<dyn Channel>>);
+pub struct Channels {
+    /// Those for alerts.
+    pub all: Vec<Arc<dyn Channel>>,
+    /// The setting `alerts.heartbeat`.
+    pub heartbeat: Option<Heartbeat>,
+}
 
 impl fmt::Debug for Channels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list()
-            .entries(self.0.iter().map(|channel| channel.name()))
+            .entries(self.all.iter().map(|channel| channel.name()))
             .finish()
     }
 }

@@ -1,0 +1,95 @@
+//! The actor that notifies people while this daemon has no leader. No alert can be committed then, so this one is kept in a
+//! state of its own, in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Context};
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::notifier::Notifier;
+use headwater_cluster::{Command, Level, State, apply};
+use tokio::time::Instant;
+
+use crate::tree::{Place, Role, Steps, Supervised};
+
+/// A fraction of the shortest `alerts.nodeDown`.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The id and the kind. All daemons use the same, so that PagerDuty opens one incident.
+const NO_LEADER: &str = "no_leader";
+
+pub(crate) struct LeaderAlarm(Steps<Watching>);
+
+impl Actor for LeaderAlarm {
+    type Context = Context<Self>;
+}
+
+impl Supervised for LeaderAlarm {
+    const NAME: &'static str = "leader alarm";
+    const ROLE: Role = Role::Patient;
+    type Given = NodeContext;
+    type Work = Watching;
+
+    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let watching = Watching {
+            led: Instant::now(),
+            own: State {
+                cluster: ctx.tuning.cluster.clone(),
+                level: Level::OWN,
+                ..State::default()
+            },
+            notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
+            ctx,
+        };
+        Ok(LeaderAlarm(Steps::new(watching, place)))
+    }
+
+    fn steps(&mut self) -> &mut Steps<Watching> {
+        &mut self.0
+    }
+}
+
+pub(crate) struct Watching {
+    ctx: NodeContext,
+    /// When this daemon last had a leader.
+    led: Instant,
+    own: State,
+    notifier: Notifier,
+}
+
+impl Work for Watching {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let (ctx, id) = (&self.ctx, NO_LEADER.to_owned());
+        if ctx.control.leader().is_some() {
+            self.led = Instant::now();
+            apply(
+                &mut self.own,
+                &Command::EndAlert {
+                    id,
+                    ended_ms: ctx.now_ms(),
+                },
+            );
+        } else if self.led.elapsed().as_secs() >= ctx.tuning.thresholds.node_down_s {
+            let text = format!(
+                "the cluster: node {} finds no leader, so backups are at risk and other alerts may not be sent: start the \
+                 other daemons, or check the network between them. If most are lost for good, run `headwater cluster recover`",
+                ctx.node
+            );
+            let (kind, begun_ms) = (id.clone(), ctx.now_ms() - self.led.elapsed().as_millis() as i64);
+            apply(
+                &mut self.own,
+                &Command::BeginAlert {
+                    id,
+                    kind,
+                    subject: "the cluster".to_owned(),
+                    text,
+                    begun_ms,
+                },
+            );
+        }
+        for command in self.notifier.round(&self.own).await {
+            apply(&mut self.own, &command);
+        }
+        Ok(NextStep::After(CHECK_EVERY))
+    }
+}
