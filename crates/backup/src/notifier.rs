@@ -125,6 +125,13 @@ struct Progress {
     sending: Option<Task<Results>>,
 }
 
+impl Drop for Progress {
+    /// A former leader must not open an incident that its successor has resolved.
+    fn drop(&mut self) {
+        self.sending.iter().for_each(Task::abort);
+    }
+}
+
 impl Progress {
     fn record(&mut self, notice: Notice, result: Result<(), NotifyError>, now: Instant) {
         match result {
