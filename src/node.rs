@@ -157,15 +157,10 @@ pub fn directories(settings: &Settings) -> Measure {
         settings.oplog_store.as_ref(),
         settings.sync_store.as_ref(),
     ];
-    let copies = settings.copies.iter().map(|copy| &copy.uri);
-    let stores = stores
-        .into_iter()
-        .flatten()
-        .chain(copies)
-        .filter_map(|store| match store {
-            StoreUri::File(folder) => Some(folder.clone()),
-            _ => None,
-        });
+    let stores = stores.into_iter().flatten().filter_map(|store| match store {
+        StoreUri::File(folder) => Some(folder.clone()),
+        _ => None,
+    });
     let mut folders: Vec<PathBuf> = [settings.dir.clone()].into_iter().chain(stores).collect();
     // By default the store is within the node's folder, which is measured already.
     folders.dedup_by(|next, first| next.starts_with(first));

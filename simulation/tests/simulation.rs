@@ -212,11 +212,12 @@ fn a_copy_that_fails_and_lags_offers_only_what_it_has_and_misses_nothing() {
     let drill = Some(Drill::Copy);
     let outcomes = all(0..4, Options { drill, ..SWARM });
     none_failed(&outcomes);
-    assert!(
-        outcomes
-            .iter()
-            .any(|outcome| outcome.summary.marks.contains_key("copy: a pack was groomed"))
-    );
+    for mark in ["copy: a pack was groomed", "copy: a deployment was erased"] {
+        assert!(
+            outcomes.iter().any(|outcome| outcome.summary.marks.contains_key(mark)),
+            "never reached: {mark}"
+        );
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@ use headwater_client::failure::{Failure, Outcome};
 use headwater_host::Entropy;
 use headwater_host::real::OsEntropy;
 use headwater_model::{DeploymentName, MasterKeyId};
-use headwater_protocol::admin::{DeploymentView, Rewrapped};
+use headwater_protocol::admin::{DeploymentView, Rewrapped, Status};
+use headwater_protocol::copies::CopyView;
 use headwater_protocol::trash::TrashView;
 use headwater_store::sealed::key_file;
 use serde::Serialize;
@@ -70,7 +71,8 @@ impl Key {
             Key::List => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
                 let trash = trash::read(client).await?;
-                format.print(&views, |views| list(views, &trash))
+                let status: Status = client.get("/api/v1/status").await?;
+                format.print(&views, |views| list(views, &trash, &status.copies))
             }
             Key::Rotate { name } => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
@@ -110,7 +112,7 @@ impl Key {
     }
 }
 
-fn list(views: &[DeploymentView], trash: &TrashView) -> String {
+fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> String {
     let listed = views.iter().map(|view| (view.name.to_string(), &view.encryption));
     let trashed = trash
         .entries
@@ -120,9 +122,15 @@ fn list(views: &[DeploymentView], trash: &TrashView) -> String {
         keys.as_ref()
             .map(|keys| vec![name, keys.master_key.to_string(), keys.data_key.to_string()])
     });
+    // A copy gets a new wrapping only with its next transfer.
+    let of_copies = copies.iter().flat_map(|copy| {
+        copy.master_keys
+            .iter()
+            .map(|key| vec![format!("(in copy {})", copy.name), key.to_string(), String::new()])
+    });
     table(
         &["deployment", "master key", "data key"],
-        rows.collect(),
+        rows.chain(of_copies).collect(),
         "No deployment is encrypted.",
     )
 }

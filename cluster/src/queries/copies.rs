@@ -8,6 +8,17 @@ use crate::records::snapshots::Snapshot;
 use crate::state::State;
 use crate::times::rfc3339;
 
+impl Reach {
+    /// Its damage, or a failure that has lasted `patience_ms`.
+    pub(crate) fn fault(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
+        let failure = self
+            .problem
+            .clone()
+            .filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
+        self.damage.clone().or(failure.map(|(_, why)| why))
+    }
+}
+
 impl StoreCopy {
     /// What it has of a replica set.
     pub fn reach(&self, state: &State, set: &ReplicaSetId) -> Option<&Reach> {
@@ -17,8 +28,7 @@ impl StoreCopy {
     /// Why it is behind the first store with a replica set. A failure counts once it has lasted `patience_ms`.
     pub fn lack(&self, state: &State, set: &ReplicaSetId, patience_ms: i64, now_ms: i64) -> Option<String> {
         let reach = self.reach(state, set).cloned().unwrap_or_default();
-        let failure = reach.problem.filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
-        if let Some(why) = reach.damage.or(failure.map(|(_, why)| why)) {
+        if let Some(why) = reach.fault(patience_ms, now_ms) {
             return Some(why);
         }
         let waiting = state

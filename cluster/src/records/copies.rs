@@ -1,6 +1,6 @@
 //! How far each second copy reaches. What a copy contains is in its own catalog.
 
-use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{Incarnation, MasterKeyId, Optime, ReplicaSetId, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
 use super::snapshots::Snapshot;
@@ -43,6 +43,10 @@ pub struct Reach {
     pub restorable_to: Option<Ts>,
     /// What the first store could restore at this time, the copy can too. Milliseconds since 1970.
     pub current_ms: Option<i64>,
+    /// The time by which its snapshots expire. It does not follow a clock that jumps forward.
+    pub aged_ms: Option<i64>,
+    /// The master key that wraps its data key in the copy.
+    pub master_key: Option<MasterKeyId>,
     /// When it was last scrubbed and groomed.
     pub maintained_ms: Option<i64>,
     /// The damage that was found then, and that the first store could not heal.

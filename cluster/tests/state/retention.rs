@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_cluster::command::PinnedImage;
+use headwater_cluster::copies::{CopyCommand, Reach};
 use headwater_cluster::retention::{Reason, Retention, Tier};
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, Hold, HoldCause, RefusalKind, Response, State, apply, codec, retention};
@@ -202,6 +203,43 @@ fn reasons(state: &State, id: &str) -> Vec<Reason> {
     let plan = retention::plan(state, &set(), DAY_30_MS).unwrap();
     let kept = plan.kept.into_iter().find(|(kept, _)| kept.as_str() == id);
     kept.map_or_else(Vec::new, |(_, reasons)| reasons.into_iter().collect())
+}
+
+#[test]
+fn what_a_copy_lacks_stays_until_it_is_copied_or_three_days_old() {
+    let mut state = three();
+    let nothing = Retention {
+        snapshot_retention_days: 0,
+        daily_snapshot_retention_days: 0,
+        weekly_snapshot_retention_weeks: 0,
+        monthly_snapshot_retention_months: 0,
+        point_in_time_window_hours: 0,
+    };
+    done(&mut state, &set_schedule(nothing));
+    let copies = [("vault".to_owned(), ("file:vault".to_owned(), 120))].into();
+    done(&mut state, &Command::Copy(CopyCommand::Configure { copies, now_ms: 0 }));
+    let day = |n: u32| NEW_YEAR_S + n * DAY_S;
+    (31..=36).for_each(|n| take_and_expire(&mut state, day(n)));
+    let kept = |state: &State| {
+        let plan = retention::plan(state, &set(), i64::from(day(36)) * 1000).unwrap();
+        let awaited = plan.kept.iter().filter(|(_, reasons)| reasons.contains(&Reason::Copy));
+        (awaited.count(), plan.oplog_needed_from.unwrap().ts.seconds())
+    };
+    assert_eq!(kept(&state), (2, day(33)));
+    let reach = Some(Box::new(Reach {
+        newest: Some((Incarnation(1), at(day(34)), snapshot(&format!("s{}", day(34))))),
+        oplog: Some((Incarnation(1), at(day(34) + 5))),
+        ..Reach::default()
+    }));
+    done(
+        &mut state,
+        &Command::Copy(CopyCommand::SetReach {
+            copy: "vault".to_owned(),
+            set: set(),
+            reach,
+        }),
+    );
+    assert_eq!(kept(&state), (1, day(34) + 5));
 }
 
 #[test]

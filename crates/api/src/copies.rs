@@ -1,5 +1,7 @@
 //! The second copies, as users see them.
 
+use std::collections::BTreeSet;
+
 use headwater_cluster::State;
 use headwater_cluster::copies::StoreCopy;
 use headwater_model::ReplicaSetId;
@@ -21,6 +23,12 @@ pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
         name: name.clone(),
         store: copy.store.clone(),
         problem: copy.problem.clone().map(|(_, why)| why),
+        master_keys: Vec::from_iter(
+            copy.sets
+                .values()
+                .filter_map(|reach| reach.master_key.clone())
+                .collect::<BTreeSet<_>>(),
+        ),
         replica_sets: state.replica_sets.keys().map(|set| of_set(copy, set)).collect(),
     };
     state.copies.iter().map(view).collect()

@@ -193,6 +193,8 @@ pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
 pub const COPIES_MAX: usize = 4;
 /// How long the first store keeps expired snapshots and oplog for a copy: a weekend. Without a limit, a lost copy would fill it.
 pub const COPY_AWAITED_MS: i64 = 3 * 86_400_000;
+/// How long a copy keeps a kept or held snapshot that has vanished from the first store: a month, to restore it after a loss.
+pub const COPY_ORPHAN_KEPT_MS: i64 = 30 * 86_400_000;
 /// By how much more than its interval a copy may lag. With the default interval that makes five minutes.
 pub const COPY_LAG_MAX_MS: i64 = 180_000;
 /// How long a snapshot may wait while the oplog is copied. Restores from the copy only take longer meanwhile.

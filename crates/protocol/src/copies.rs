@@ -1,6 +1,6 @@
 //! Second copies, as users see them.
 
-use headwater_model::{ReplicaSetId, SnapshotId};
+use headwater_model::{MasterKeyId, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Position;
@@ -15,6 +15,8 @@ pub struct CopyView {
     pub store: String,
     /// Why that store cannot be used.
     pub problem: Option<String>,
+    /// The master keys that a recovery from it needs.
+    pub master_keys: Vec<MasterKeyId>,
     /// What it had of each replica set when it last answered.
     pub replica_sets: Vec<CopiedSet>,
 }

@@ -164,8 +164,14 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     let (at, changed) = (change(&second, &source).await?, held(&source).await?);
     until_copied(&second, &at, 1).await?;
     ask(&second, "deployment remove default --yes").await?;
-    std::fs::write(env.path().join("master.keys"), second.run(["key", "new"]).await?.stdout)?;
-    succeeds(&second, &format!("snapshot list default --store {copy}")).await?;
+    std::fs::write(
+        env.path().join("master.keys"),
+        second.run(["key", "new", "rotated"]).await?.stdout,
+    )?;
+    until("the copy to need the new key", || async {
+        Ok(ends(&second, "key list", 0, "rotated").await.ok())
+    })
+    .await?;
     is_restored(&env, &second, &["--store", &copy, "--at", &snapshot], &original).await?;
     is_restored(&env, &second, &["--store", &copy, "--at", &at], &changed).await?;
 

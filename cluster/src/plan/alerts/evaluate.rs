@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::Condition;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
-use crate::records::copies::StoreCopy;
+use crate::records::copies::{Reach, StoreCopy};
 use crate::records::holds::{Hold, HoldCause};
 use crate::records::integrity::CheckKind;
 use crate::records::locks::StoreLocks;
@@ -369,9 +369,12 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
         .clone()
         .filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
+    // The copy may have the only backups of a deployment that was removed.
+    let fault = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.fault(patience_ms, now_ms)?));
     let why = failure
         .map(|(_, why)| why)
-        .or_else(|| state.replica_sets.keys().find_map(lack))?;
+        .or_else(|| state.replica_sets.keys().find_map(lack))
+        .or_else(|| copy.sets.iter().find_map(fault))?;
     Some(Trouble {
         id: format!("copy_behind:{name}"),
         ..Trouble::new(

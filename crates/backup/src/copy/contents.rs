@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_cluster::catalog::{Catalog, CatalogEntry, add_pieces, forget, pieces_of};
 use headwater_cluster::copies::{Rank, rank};
 use headwater_cluster::trash::{Item, Remains};
-use headwater_cluster::{ImageRef, ReplicaSet, Retention, Snapshot, State, checkpoints, retention};
+use headwater_cluster::{ImageRef, ReplicaSet, Retention, Snapshot, State, checkpoints, holds, retention};
 use headwater_model::{DeploymentName, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, limits};
 use headwater_restore::plan::ContiguousRange;
 
@@ -130,7 +130,7 @@ impl Contents {
 
     /// Takes over the settings of a deployment, and whatever makes the copy keep more or offer less. Deletions and damage are
     /// not taken over.
-    pub fn follow(&mut self, first: &Contents, directory: &DeploymentName, retention: Retention) {
+    pub fn follow(&mut self, first: &Contents, directory: &DeploymentName, retention: Retention, now_ms: i64) {
         let (own, theirs) = (&mut self.state, &first.state);
         let Some(mut deployment) = theirs
             .deployments
@@ -144,6 +144,13 @@ impl Contents {
         deployment.schedule.retention = retention;
         own.deployments.insert(directory.clone(), deployment);
         self.names.entry(directory.clone()).or_insert_with(|| directory.clone());
+        let is_known = |number: &u64| {
+            theirs
+                .holds
+                .get(directory)
+                .is_some_and(|holds| holds.all.contains_key(number))
+        };
+        let lost_a_hold = holds::active(own, directory).any(|(number, _)| !is_known(&number));
         own.holds.remove(directory);
         own.holds.extend(
             theirs
@@ -180,22 +187,33 @@ impl Contents {
             .map(|(key, _)| key.clone())
             .collect::<Vec<_>>()
         {
-            let keep = theirs.snapshots.get(&key).is_some_and(|snapshot| snapshot.keep);
-            own.snapshots
-                .get_mut(&key)
-                .into_iter()
-                .for_each(|snapshot| snapshot.keep = keep);
+            let Some(snapshot) = own.snapshots.get_mut(&key) else {
+                continue;
+            };
+            let keep = theirs.snapshots.get(&key).map(|theirs| theirs.keep);
+            // No release was seen, so the first store may have lost it.
+            if lost_a_hold || snapshot.keep && keep.is_none() {
+                snapshot.expires_ms = snapshot.expires_ms.max(Some(now_ms + limits::COPY_ORPHAN_KEPT_MS));
+            }
+            snapshot.keep = keep == Some(true);
         }
     }
 
-    /// Whether the stores have different deployments in a directory, as after a recovery from an earlier state.
+    /// Whether the stores have different deployments in a directory, or the copy a later incarnation, as after a recovery from an earlier state.
     pub fn has_another(&self, first: &Contents, directory: &DeploymentName) -> bool {
         let both = self
             .state
             .deployments
             .get(directory)
             .zip(first.state.deployments.get(directory));
+        let is_ahead =
+            |(set, record): (_, &ReplicaSet)| self.images(set).any(|image| image.incarnation > record.incarnation);
         both.is_some_and(|(own, theirs)| own.created_ms != theirs.created_ms)
+            || first
+                .state
+                .replica_sets
+                .range(ReplicaSetId::all_of(directory))
+                .any(is_ahead)
     }
 
     /// The newest snapshot of a replica set.
@@ -224,7 +242,17 @@ impl Contents {
         let mut later: Vec<Rank> = all.filter(|rank| Some(rank) > newest.as_ref()).collect();
         later.sort();
         if newest.is_none() {
-            later.drain(..later.len().saturating_sub(1));
+            // A shard that was added begins where the other members are.
+            let others = self
+                .state
+                .sets_of(set.deployment())
+                .filter_map(|other| Some(self.newest(other)?.1.ts))
+                .max();
+            let older = later
+                .iter()
+                .take_while(|(_, at, _)| others.is_none_or(|others| at.ts <= others))
+                .count();
+            later.drain(..older.min(later.len().saturating_sub(1)));
         }
         let group = |(.., id): Rank| {
             let members = checkpoints::sharded_members(&first.state, set, &id).into_iter();
@@ -235,6 +263,14 @@ impl Contents {
             }
         };
         later.into_iter().map(group).collect()
+    }
+
+    /// Whether a member waits for an earlier snapshot, which it would no longer want after these.
+    pub fn would_overtake(&self, first: &Contents, group: &Group) -> bool {
+        group
+            .members
+            .keys()
+            .any(|set| self.wanted(first, set).iter().skip(1).any(|later| later.id == group.id))
     }
 
     /// Adds snapshots whose blocks, images and oplog are in the copy. They expire by the retention of the copy.
@@ -327,3 +363,6 @@ impl Contents {
         Some(gaps.fold(own.map_or(at, |part| part.tip), Optime::min).max(at).ts)
     }
 }
+
+#[cfg(test)]
+mod tests;

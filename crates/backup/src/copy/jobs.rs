@@ -101,7 +101,7 @@ impl Job {
             let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
             for oplog in Oplogs::open(&pair.copy, state, newest)
                 .await?
-                .0
+                .open
                 .values()
                 .filter(|oplog| oplog.range().is_some())
             {

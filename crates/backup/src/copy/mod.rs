@@ -87,6 +87,12 @@ impl CopyWork {
             self.ctx.tuning.copies.iter().map(setting).collect::<BTreeMap<_, _>>(),
             self.ctx.control.state(),
         );
+        for name in state.copies.keys().filter(|name| !copies.contains_key(*name)) {
+            tracing::warn!(
+                copy = name,
+                "a copy ends, since store.copies of this daemon does not have it"
+            );
+        }
         match state
             .copies
             .iter()

@@ -15,7 +15,7 @@ use headwater_store::repository::Repository;
 pub enum Transfer {
     /// The copy has what the first store had.
     Complete,
-    /// The first store lacks the next entries, for this reason. The copy continues with the next snapshot.
+    /// The next entries cannot be copied, for this reason. Snapshots still are.
     Interrupted(String),
     /// More is to be copied, after the other replica sets have had their turn.
     Unfinished,
@@ -49,30 +49,42 @@ async fn continue_oplog(
             }
         }
         if let Err(why) = outcome {
-            return Ok(Transfer::Interrupted(why));
+            return Ok(Transfer::Interrupted(format!(
+                "its oplog continues with the next snapshot, since {why}"
+            )));
         }
     }
     Ok(Transfer::Unfinished)
 }
 
 /// The oplogs that have not expired, by incarnation.
-pub struct Oplogs(pub BTreeMap<Incarnation, OplogStore>);
+pub struct Oplogs {
+    pub open: BTreeMap<Incarnation, OplogStore>,
+    /// Why the newest one cannot be opened.
+    damage: Option<String>,
+}
 
 impl Oplogs {
     /// Opens them up to the incarnation `newest`.
     pub async fn open(copy: &Repository, contents: &State, newest: Incarnation) -> Result<Oplogs, StoreError> {
-        let mut all = BTreeMap::new();
+        let (mut open, mut damage) = (BTreeMap::new(), None);
         for incarnation in (1..=newest.0).map(Incarnation) {
             if !retention::is_expired(contents, copy.replica_set(), incarnation) {
-                all.insert(incarnation, copy.oplog(incarnation).await?);
+                match copy.oplog(incarnation).await {
+                    Err(StoreError::Damaged { key, detail }) => {
+                        damage = (incarnation == newest)
+                            .then(|| format!("{key} is damaged in the copy: {detail}; delete that oplog there"));
+                    }
+                    oplog => _ = open.insert(incarnation, oplog?),
+                }
             }
         }
-        Ok(Oplogs(all))
+        Ok(Oplogs { open, damage })
     }
 
     /// The last entry of each.
     pub fn tips(&self) -> BTreeMap<Incarnation, Optime> {
-        self.0
+        self.open
             .iter()
             .filter_map(|(incarnation, oplog)| Some((*incarnation, oplog.range()?.1)))
             .collect()
@@ -93,7 +105,7 @@ impl Oplogs {
             Transfer::Complete,
         );
         let begun = self.tips().into_keys().next_back().unwrap_or_default();
-        for (incarnation, own) in self.0.range(begun..) {
+        for (incarnation, own) in self.open.range(begun..) {
             let images = images.iter().filter(|image| image.incarnation == *incarnation);
             let starts = images
                 .flat_map(|image| [image.replay_from.min(image.at), image.at])
@@ -106,7 +118,7 @@ impl Oplogs {
                 break;
             }
         }
-        Ok(transfer)
+        Ok(self.damage.clone().map_or(transfer, Transfer::Interrupted))
     }
 }
 
@@ -122,7 +134,10 @@ pub async fn trim(copy: &Repository, published: &State, now_ms: i64) -> Result<(
     {
         copy.oplog_without_scan(ended).remove_all().await?;
     }
-    let oplog = copy.oplog(present).await?;
+    let oplog = match copy.oplog(present).await {
+        Err(StoreError::Damaged { .. }) => return Ok(()),
+        oplog => oplog?,
+    };
     if let Some(floor) = retention::oplog_floor(published, set, present).filter(|_| oplog.range().is_some()) {
         oplog.trim(floor).await?;
     }

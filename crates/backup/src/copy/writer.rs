@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use headwater_cluster::Command;
 use headwater_cluster::copies::{CopyCommand, Reach};
-use headwater_model::{DeploymentName, Epoch, ReplicaSetId, Ts, WrappedKey, limits};
+use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
 use headwater_store::objects::{StoreError, tidied};
 use headwater_store::sealed::record;
 use tokio::time::Instant;
@@ -42,6 +42,40 @@ struct Progress {
     copy_failed: bool,
     /// Whether a snapshot has entered or left since the last groom.
     has_changed: bool,
+    /// When [`Reach::aged_ms`] was last advanced.
+    aged: Option<Instant>,
+}
+
+impl Progress {
+    /// Applies the retention. Its time follows the clock as far as the source's clock confirms that, and beyond it at twice the
+    /// measured speed, so that it catches up after a pause.
+    fn expire(
+        &mut self,
+        contents: &mut Contents,
+        set: &ReplicaSetId,
+        tips: &BTreeMap<Incarnation, Optime>,
+        now_ms: i64,
+    ) {
+        let (reach, measured) = (
+            &mut self.reach,
+            self.aged
+                .replace(Instant::now())
+                .map(|at| at.elapsed())
+                .unwrap_or_default(),
+        );
+        let confirmed_ms = reach.restorable_to.map_or(0, |to| i64::from(to.seconds()) * 1000);
+        let advanced_ms = reach
+            .aged_ms
+            .map_or(now_ms, |aged_ms| aged_ms + 2 * measured.as_millis() as i64);
+        contents.expire(
+            set,
+            tips,
+            *reach.aged_ms.insert(advanced_ms.max(confirmed_ms).min(now_ms)),
+        );
+        let (snapshots, newest) = (contents.images(set).count() as u64, contents.newest(set));
+        self.has_changed |= (reach.snapshots, &reach.newest) != (snapshots, &newest);
+        (reach.snapshots, reach.newest) = (snapshots, newest);
+    }
 }
 
 /// A copy that is open for writing.
@@ -206,10 +240,10 @@ impl Writer {
             .await?;
         let contents = &mut self.catalog.contents;
         if contents.has_another(first, directory) {
-            let detail = "the copy has another deployment of this name: give the copy an empty store";
+            let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
             return Err(StoreError::refused(directory.as_str(), detail));
         }
-        contents.follow(first, directory, self.target.retention);
+        contents.follow(first, directory, self.target.retention, ctx.now_ms());
         let Some(key) = contents
             .state
             .deployments
@@ -268,21 +302,26 @@ impl Writer {
             Err(error) => {
                 progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
                 progress.oplog_fault = Some(error.to_string());
+                // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
+                if matches!(error, StoreError::Full(_)) {
+                    progress.expire(contents, set, &BTreeMap::new(), self.ctx.now_ms());
+                    progress.copy_failed = true;
+                    self.arrived.retain(|group| !group.members.contains_key(set));
+                }
                 return;
             }
         };
         progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
         progress.oplog_fault = match &transfer {
-            Transfer::Interrupted(why) => Some(format!("its oplog continues with the next snapshot, since {why}")),
+            Transfer::Interrupted(why) => Some(why.clone()),
             _ => None,
         };
-        let (mut tips, reach) = (oplogs.tips(), &mut progress.reach);
-        contents.expire(set, &tips, self.ctx.now_ms());
-        let snapshots = (contents.images(set).count() as u64, contents.newest(set));
-        progress.has_changed |= (reach.snapshots, &reach.newest) != (snapshots.0, &snapshots.1);
-        (reach.snapshots, reach.newest) = snapshots;
+        let mut tips = oplogs.tips();
+        progress.expire(contents, set, &tips, self.ctx.now_ms());
+        let reach = &mut progress.reach;
+        reach.master_key = self.keys.get(set.deployment()).map(|key| key.master.clone());
         let incarnation = reach.newest.as_ref().map(|(incarnation, ..)| *incarnation);
-        let oplog = incarnation.and_then(|incarnation| oplogs.0.get(&incarnation));
+        let oplog = incarnation.and_then(|incarnation| oplogs.open.get(&incarnation));
         let (range, gaps) = oplog.map(|oplog| (oplog.range(), oplog.gaps())).unwrap_or_default();
         reach.restorable_to = contents.restorable_to(set, range, &gaps);
         reach.oplog = tips.pop_last();
@@ -299,22 +338,12 @@ impl Writer {
     fn end_removed(&mut self, first: &Contents) {
         let contents = &mut self.catalog.contents;
         for directory in contents.state.deployments.clone().keys() {
-            let settled = |set| {
-                self.sets
-                    .get(set)
-                    .filter(|known| known.due.is_some() && known.oplog_fault.is_none())
-            };
-            let ends = contents
-                .state
-                .sets_of(directory)
-                .map(|set| Some(settled(set)?.reach.restorable_to));
-            if let Some(ends) = ends.collect::<Option<Vec<_>>>() {
-                contents.end_if_over(
-                    first,
-                    directory,
-                    ends.into_iter().flatten().max().unwrap_or(Ts::ZERO),
-                    self.ctx.now_ms(),
-                );
+            let times = contents.state.sets_of(directory).map(|set| {
+                let reach = &self.sets.get(set)?.reach;
+                Some((reach.restorable_to.unwrap_or(Ts::ZERO), reach.aged_ms?))
+            });
+            if let Some((end, aged_ms)) = times.collect::<Option<Vec<_>>>().into_iter().flatten().max() {
+                contents.end_if_over(first, directory, end, aged_ms);
             }
         }
         self.arrived.retain(|group| {
@@ -380,6 +409,7 @@ impl Writer {
                 .await?
         {
             erasing.remove();
+            tracing::trace!(target: "mark", "copy: a deployment was erased");
         }
         Ok(())
     }
@@ -412,7 +442,9 @@ impl Writer {
             };
             let is_groomed =
                 progress.reach.snapshots == 0 || last_ms.is_some_and(|last_ms| (now_ms - last_ms).abs() < rest_ms);
-            let next = wanted.next().filter(|_| is_groomed || !progress.copy_failed);
+            let next = wanted
+                .next()
+                .filter(|group| (is_groomed || !progress.copy_failed) && !contents.would_overtake(first, group));
             if next.is_none() && is_groomed {
                 continue;
             }

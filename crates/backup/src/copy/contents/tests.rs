@@ -1,0 +1,130 @@
+use headwater_cluster::NodeId;
+use headwater_cluster::catalog::placeholder_deployment;
+use headwater_model::Epoch;
+
+use super::*;
+
+const DAY_S: u32 = 86_400;
+
+fn set(name: &str) -> ReplicaSetId {
+    format!("shop/{name}").parse().unwrap()
+}
+
+fn ms(day: u32) -> i64 {
+    i64::from(day * DAY_S) * 1000
+}
+
+/// Adds a snapshot on demand; with several members it is a checkpoint.
+fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
+    let (at, incarnation) = (Optime::new(Ts::new(day * DAY_S, 1), 1), Incarnation(1));
+    let image = ImageRef {
+        name: day.to_string(),
+        incarnation,
+        at,
+        replay_from: at,
+        documents: 0,
+        collections: 0,
+        logical_bytes: 0,
+    };
+    let record = ReplicaSet {
+        incarnation,
+        epoch: Epoch(1),
+        node: NodeId(1),
+        phase: Phase::Complete,
+        source_version: String::new(),
+        sync_stop: None,
+        consistent_from: None,
+        recovery_image: None,
+        problem: None,
+        next_snapshot_ms: None,
+        members: vec![],
+        head_stops: vec![],
+    };
+    let snapshot = Snapshot {
+        incarnation,
+        image: Some(image),
+        asked_ms: ms(day),
+        completed_ms: Some(ms(day)),
+        reason: "demand".to_owned(),
+        stored_bytes: 0,
+        tiers: BTreeSet::new(),
+        expires_ms: None,
+        keep,
+        checkpoint: (members.len() > 1).then_some(at.ts),
+        possibly_inconsistent: None,
+    };
+    for set in members.iter().map(|name| set(name)) {
+        first.add(vec![
+            CatalogEntry::Deployment {
+                name: set.deployment().clone(),
+                deployment: placeholder_deployment(0).unwrap(),
+            },
+            CatalogEntry::ReplicaSet {
+                set: set.clone(),
+                record: record.clone(),
+            },
+            CatalogEntry::Snapshot {
+                set,
+                id: SnapshotId::new(&format!("d{day}")).unwrap(),
+                snapshot: snapshot.clone(),
+            },
+        ]);
+    }
+}
+
+/// Copies all that is wanted, for the members in this order. Returns the snapshots in the order in which they arrived.
+fn catch_up(copy: &mut Contents, first: &Contents, members: &[&str], day: u32) -> Vec<String> {
+    copy.follow(first, set("a").deployment(), Retention::default(), ms(day));
+    let next = || {
+        let mut firsts = members
+            .iter()
+            .filter_map(|name| copy.wanted(first, &set(name)).into_iter().next());
+        let group = firsts.find(|group| !copy.would_overtake(first, group))?;
+        copy.admit(group.clone());
+        Some(group.id.to_string())
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn a_copy_begins_with_the_newest_snapshot_and_skips_none_for_a_new_shard() {
+    let (mut first, mut copy) = (Contents::default(), Contents::default());
+    (1..=2).for_each(|day| take(&mut first, &["a", "b"], day, false));
+    assert_eq!(catch_up(&mut copy, &first, &["a", "b"], 2), ["d2"]);
+    take(&mut first, &["a", "b"], 3, false);
+    take(&mut first, &["b"], 4, false);
+    (5..=6).for_each(|day| take(&mut first, &["a", "b", "c"], day, false));
+    assert_eq!(
+        catch_up(&mut copy, &first, &["c", "a", "b"], 6),
+        ["d3", "d4", "d5", "d6"]
+    );
+}
+
+#[test]
+fn a_kept_snapshot_that_the_first_store_loses_stays_for_a_month() {
+    let (mut first, mut copy) = (Contents::default(), Contents::default());
+    for day in [1, 50, 100] {
+        take(&mut first, &["a"], day, day == 1);
+        catch_up(&mut copy, &first, &["a"], day);
+    }
+    first.state.snapshots.retain(|_, snapshot| !snapshot.keep);
+    for (day, stays) in [(100, true), (129, true), (131, false)] {
+        catch_up(&mut copy, &first, &["a"], day);
+        copy.expire(&set("a"), &BTreeMap::new(), ms(day));
+        assert_eq!(
+            copy.images(&set("a")).any(|image| image.name == "1"),
+            stays,
+            "day {day}"
+        );
+    }
+}
+
+#[test]
+fn a_cluster_that_returned_to_an_earlier_incarnation_does_not_continue_the_copy() {
+    let (mut first, mut copy, set) = (Contents::default(), Contents::default(), set("a"));
+    take(&mut first, &["a"], 1, false);
+    catch_up(&mut copy, &first, &["a"], 1);
+    assert!(!copy.has_another(&first, set.deployment()));
+    first.state.replica_sets.get_mut(&set).unwrap().incarnation = Incarnation(0);
+    assert!(copy.has_another(&first, set.deployment()));
+}
