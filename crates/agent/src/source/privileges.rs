@@ -1,6 +1,7 @@
 //! Checks in advance whether the login has the privileges that a backup needs, and if not, says how to grant them.
 
 use bson::{Document, doc};
+use headwater_mongo::message::is_atlas;
 use headwater_protocol::agent::StreamFault;
 
 use super::error::SourceError;
@@ -12,6 +13,9 @@ const ROLES: [&str; 2] = ["backup", "clusterMonitor"];
 /// their cluster has a second shard; before 8.0 it may not exist.
 const SHARD_ROLE: &str = "directShardOperations";
 const SHARD_ROLE_SINCE: (u32, u32) = (8, 0);
+/// Atlas takes back what `createUser` and `grantRolesToUser` do.
+const ON_ATLAS: &str = "give the database user the roles backup and clusterMonitor in Atlas itself, not in mongosh; free and \
+                        Flex clusters restrict reads that a backup needs, and Atlas lists no role for reading shards directly";
 
 /// Tries every kind of read that a stream needs. A missing privilege becomes a fault with the command that grants it.
 pub async fn check(node: &Member) -> Result<Option<StreamFault>, SourceError> {
@@ -55,11 +59,12 @@ async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result
 /// The fault for a missing privilege. What cannot be asked without it is left out of the text.
 pub async fn missing(what: &str, node: &Member) -> StreamFault {
     let status = node.command("admin", doc! { "connectionStatus": 1 }).await;
+    let hello = node.hello().await.ok();
+    let is_atlas = hello.as_ref().is_some_and(|hello| is_atlas(&hello.members.join(",")));
     // Config servers can become a shard at any time.
-    let is_shard =
-        matches!(node.shard().await, Ok(Some(_))) || node.hello().await.is_ok_and(|hello| hello.config_server);
+    let is_shard = matches!(node.shard().await, Ok(Some(_))) || hello.is_some_and(|hello| hello.config_server);
     let version = node.version().await.unwrap_or_default();
-    fault(what, &status.unwrap_or_default(), &roles(is_shard, &version))
+    fault(what, &status.unwrap_or_default(), &roles(is_shard, &version), is_atlas)
 }
 
 /// The roles that the source must grant.
@@ -69,7 +74,7 @@ fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
 }
 
 /// `status` is the reply to `connectionStatus`.
-fn fault(what: &str, status: &Document, roles: &[&str]) -> StreamFault {
+fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamFault {
     let users = status
         .get_document("authInfo")
         .and_then(|info| info.get_array("authenticatedUsers"));
@@ -81,7 +86,11 @@ fn fault(what: &str, status: &Document, roles: &[&str]) -> StreamFault {
     };
     StreamFault::Refused {
         detail,
-        cure: cure(user, roles),
+        cure: if is_atlas {
+            ON_ATLAS.to_owned()
+        } else {
+            cure(user, roles)
+        },
     }
 }
 
@@ -119,6 +128,7 @@ mod tests {
                 "list the collections of database shop",
                 &status,
                 &roles(is_shard, version),
+                false,
             );
             let grant = format!(
                 r#"db.getSiblingDB("admin").grantRolesToUser("ann", [{{ role: "backup", db: "admin" }}, {{ role: "clusterMonitor", db: "admin" }}{third}])"#
@@ -130,5 +140,14 @@ mod tests {
             assert_eq!(refused, expected, "{version}");
         }
         assert!(cure(None, &ROLES).contains("createUser"));
+    }
+
+    #[test]
+    fn a_source_on_atlas_gets_no_command_that_atlas_would_take_back() {
+        for (hosts, has_command) in [("a.x1.MongoDB.net:27017,b:1", false), ("a.mongodb.net.example:1", true)] {
+            let said = fault("read the oplog", &doc! {}, &ROLES, is_atlas(hosts)).to_string();
+            assert_eq!(said.contains("createUser"), has_command, "{said}");
+            assert!(said.contains("clusterMonitor"), "{said}");
+        }
     }
 }

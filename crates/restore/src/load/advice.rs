@@ -9,7 +9,9 @@ pub(super) const WRONG_LOGIN: &str = "check the user name, the password and auth
 pub(super) const SETTINGS: &str = "give the user the role clusterManager on admin, or leave the settings out";
 /// For users and roles.
 pub(super) const ACCOUNTS: &str = "give the user the role restore on admin, or leave the accounts out";
-const EVERYWHERE: &str = "the roles restore and readWriteAnyDatabase on admin";
+/// Atlas lists neither `restore` nor `dbOwner`.
+const EVERYWHERE: &str =
+    "the roles restore and readWriteAnyDatabase on admin (on Atlas: readWriteAnyDatabase and dbAdminAnyDatabase)";
 
 /// For rights on the collections of a database.
 pub(super) fn database(db: &str) -> String {
