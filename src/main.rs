@@ -10,6 +10,7 @@ mod logging;
 mod master_keys;
 mod node;
 mod output;
+mod owner;
 mod recover;
 mod recovery_kit;
 mod restore_point;

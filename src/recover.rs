@@ -10,7 +10,7 @@ use headwater_backup::recovery::{
 };
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
-use headwater_cluster::Control;
+use headwater_cluster::{Control, Identity};
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::DeploymentName;
@@ -96,15 +96,21 @@ impl Recovery {
     }
 }
 
-/// Refuses a folder that belongs to a node.
-pub fn require_fresh(dir: &Path) -> Outcome {
+/// Rejects a directory that belongs to a node. That of a daemon which never got a number has nothing to lose.
+pub async fn require_fresh(dir: &Path) -> Outcome {
     let folder = control_folder(dir);
     let there = folder
         .try_exists()
         .map_err(|e| file_fault("look into the folder", dir, &e))?;
-    if there {
+    let has_no_number = async {
+        let disk = open_disk(&Host::real()?, dir).await?;
+        anyhow::Ok(Identity::load(&disk)?.is_none_or(|identity| identity.node.is_none()))
+    };
+    // The disk of a running daemon cannot be opened.
+    if there && !has_no_number.await.unwrap_or(false) {
         let message = format!("{} holds the control state of a node already", dir.display());
-        return Err(Failure::new(Exit::Conflict, message).help("recover into an empty folder: --dir DIR"));
+        return Err(Failure::new(Exit::Conflict, message)
+            .help("recover into an empty folder: --dir DIR; if its daemon only waits to join, stop it"));
     }
     Ok(())
 }

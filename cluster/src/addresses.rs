@@ -17,14 +17,28 @@ pub trait Network: Transport {
     fn at_home(&self, cluster: &str, node: u64);
 }
 
-/// Addresses by node number. Clones share the same map.
+/// Addresses by node number. Clones share the same maps.
 #[derive(Clone, Debug, Default)]
-pub struct Addresses(Arc<Mutex<BTreeMap<u64, String>>>);
+pub struct Addresses {
+    known: Arc<Mutex<BTreeMap<u64, String>>>,
+    moved: Arc<Mutex<BTreeMap<u64, String>>>,
+}
 
 impl Addresses {
     /// The address of a member.
     pub fn of(&self, member: u64) -> Option<String> {
-        self.lock().get(&member).cloned()
+        let moved = self.moved.lock().get(&member).cloned();
+        moved.or_else(|| self.lock().get(&member).cloned())
+    }
+
+    /// The members that were found at another address than the control state has. These addresses take precedence.
+    pub fn moved(&self) -> BTreeMap<u64, String> {
+        self.moved.lock().clone()
+    }
+
+    /// Replaces [`Addresses::moved`].
+    pub fn set_moved(&self, moved: BTreeMap<u64, String>) {
+        *self.moved.lock() = moved;
     }
 
     /// Adds or replaces addresses; those of other members stay.
@@ -42,13 +56,14 @@ impl Addresses {
             true => self.know(control.members().into_iter().map(|(id, address)| (id.0, address))),
             false => {
                 let mut known = self.lock();
-                known.retain(|_, address| nodes.values().all(|present| present != address));
+                // The numbers of `--join` are above those of all nodes. They stay, since nodes may swap addresses.
+                known.retain(|id, address| *id > state.last_node || nodes.values().all(|present| present != address));
                 known.extend(nodes);
             }
         }
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, String>> {
-        self.0.lock()
+        self.known.lock()
     }
 }

@@ -189,6 +189,10 @@ fn text(view: &ClusterView) -> String {
     let voters = view.nodes.iter().filter(|node| node.voter).count();
     if view.leader.is_none() {
         out.push_str("\nNo leader: nothing can be changed until a majority of the nodes run and reach one another.");
+        out.push_str(
+            "\nIf their addresses have changed, start each with all new ones in --join. If most are lost for good, run \
+             `headwater cluster recover`.\n`headwater restore NAME --store URI` restores without them.",
+        );
     } else if lost > 0 {
         // A majority is counted of all voters, the lost ones included.
         let more = match may_fail(voters).saturating_sub(lost) {

@@ -16,7 +16,7 @@ use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::output::{Format, table};
 use crate::recover::{self, Recovery};
-use crate::{confirm, keys, logging};
+use crate::{confirm, keys, logging, owner};
 
 /// How long the store is watched for other writers. Even an idle source writes an oplog entry every ten seconds.
 const WATCH: Duration = Duration::from_secs(12);
@@ -94,7 +94,8 @@ impl Recover {
         ];
         let settings = daemon::settings(flags, self.config.as_deref())?;
         if !self.dry_run {
-            recover::require_fresh(&settings.dir)?;
+            owner::require_of_node(&settings)?;
+            recover::require_fresh(&settings.dir).await?;
         }
         let access = if self.dry_run { Access::Read } else { Access::Write };
         let mut recovery = Recovery::open(&settings, access, None).await?;

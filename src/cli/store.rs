@@ -111,6 +111,7 @@ impl MoveStore {
         let flags = [(settings_keys::STORE_URI, "--store", self.store.clone())];
         let from = places(&daemon::settings(flags, self.config.as_deref())?);
         let to = self.destination(&from);
+        [&from, &to].into_iter().try_for_each(crate::owner::require_of_stores)?;
         let moving = Move::inspect(host, from, to).await.map_err(failure_of)?;
         let plan = moving.plan().await.map_err(failure_of)?;
         let mut report = MoveReport {

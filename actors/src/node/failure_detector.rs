@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Message};
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::node::rpc::{self, Pinged, Pong};
+use headwater_backup::node::rpc::{self, PeerRequest, Pinged, Pong};
 use headwater_backup::node::sightings::Sightings;
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
-use headwater_cluster::{NodeId, Program};
+use headwater_cluster::{Addresses, NodeId, Program};
 use tokio::sync::watch;
 
 use crate::leader::Leadership;
@@ -26,6 +26,8 @@ use crate::tree::{Link, Place, Role, Steps, Supervised};
 const PING_EVERY: Duration = Duration::from_millis(250);
 /// How long a node may take to answer a ping.
 const PING_PATIENCE: Duration = Duration::from_secs(2);
+/// The pause between searches for moved nodes, which go on as long as any node is lost.
+const SEARCH_EVERY: Duration = Duration::from_secs(2);
 
 /// A hint: this node has pinged.
 #[derive(Message)]
@@ -119,15 +121,17 @@ impl Actor for FailureDetector {
 impl Supervised for FailureDetector {
     const NAME: &'static str = "failure detector";
     const ROLE: Role = Role::Vital;
-    type Given = (Arc<Peers>, Arc<Leadership>);
+    type Given = (Arc<Peers>, Arc<Leadership>, Addresses);
     type Work = Pinging;
 
-    async fn build((peers, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((peers, leadership, addresses): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
         let pinging = Pinging {
             peers: peers.clone(),
             leadership,
             pings: FuturesUnordered::new(),
             election: FuturesUnordered::new(),
+            addresses,
+            search: FuturesUnordered::new(),
             unfit: Vec::new(),
         };
         Ok(FailureDetector {
@@ -158,6 +162,9 @@ pub(crate) struct Pinging {
     pings: FuturesUnordered<LocalBoxFuture<'static, (NodeId, Option<Pinged>)>>,
     /// The one attempt to replace the leader that may be in progress.
     election: FuturesUnordered<LocalBoxFuture<'static, ()>>,
+    addresses: Addresses,
+    /// The one search for moved nodes that may be in progress.
+    search: FuturesUnordered<LocalBoxFuture<'static, ()>>,
     /// The nodes that were lost or leaving at the last look.
     unfit: Vec<NodeId>,
 }
@@ -181,6 +188,35 @@ impl Pinging {
             self.unfit = health.into_keys().collect();
             self.leadership.scheduler.hint(HealthChanged);
         }
+    }
+
+    /// Looks for lost nodes at the addresses of `--join`. A node that has moved needs a leader to record its new address, and
+    /// the election may need that address.
+    fn search_moved_nodes(&mut self) {
+        let before = self.addresses.moved();
+        if !self.search.is_empty() || (self.unfit.is_empty() && before.is_empty()) {
+            return;
+        }
+        let (ctx, addresses) = (self.peers.member.ctx.clone(), self.addresses.clone());
+        let search = async move {
+            let transport = ctx.control.transport();
+            let ask = |seed: &NodeId| rpc::ask(&*transport, *seed, &PeerRequest::Identify, &[], PING_PATIENCE);
+            let answers = join_all(ctx.tuning.seeds.iter().map(ask)).await;
+            let mut moved: BTreeMap<u64, String> = answers.into_iter().flatten().collect();
+            let state = ctx.control.state();
+            moved.retain(|id, address| {
+                state
+                    .nodes
+                    .get(&NodeId(*id))
+                    .is_some_and(|known| known.address != *address)
+            });
+            if moved != before && !moved.is_empty() {
+                tracing::info!(?moved, "nodes answer at new addresses");
+            }
+            addresses.set_moved(moved);
+            tokio::time::sleep(SEARCH_EVERY).await;
+        };
+        self.search.push(search.boxed_local());
     }
 
     /// Stands for election if the leader's port refuses a majority. Only the last node of that majority does so.
@@ -221,6 +257,7 @@ impl Work for Pinging {
             self.pings.push(ping.boxed_local());
         }
         self.tell_scheduler();
+        self.search_moved_nodes();
         let mut next_round = std::pin::pin!(tokio::time::sleep(PING_EVERY));
         loop {
             tokio::select! {
@@ -229,6 +266,7 @@ impl Work for Pinging {
                 () = &mut next_round => return Ok(NextStep::DONE),
                 Some((peer, pinged)) = self.pings.next() => self.record(peer, pinged),
                 Some(()) = self.election.next() => {}
+                Some(()) = self.search.next() => {}
             }
         }
     }

@@ -119,7 +119,7 @@ impl Children {
                 Lane::Control,
                 Subject::Node,
                 &peers.detector,
-                (peers.clone(), node.leadership.clone()),
+                (peers.clone(), node.leadership.clone(), duties.addresses.clone()),
             ),
             tree.supervise(Lane::Control, Subject::Node, &agents.registry, agents.clone()),
             tree.supervise_timer::<StoreGuard>((node.store.clone(), duties.separate_stores.clone())),

@@ -36,7 +36,8 @@ pub enum ControlError {
     /// There is no leader. As far as is known, nothing was done.
     #[error(
         "the cluster has no leader: most of its nodes must run, reach one another and have the same cluster key. Nothing can be \
-         changed until then; what is backed up stays restorable"
+         changed until then; `headwater restore NAME --store URI` restores without them. If most nodes are lost for good, \
+         run `headwater cluster recover`"
     )]
     NoLeader,
     /// The membership was not changed.

@@ -73,7 +73,8 @@ impl Cluster {
         // A node whose removal was interrupted is still a member of the Raft group, and no status shows its vote.
         let mut addresses = control.members();
         addresses.extend(state.nodes.iter().map(|(other, node)| (*other, node.address.clone())));
-        addresses.retain(|other, address| *other != id && *address == known.address);
+        // A node that has started before replaces none: it has moved, and the other one has yet to report its new address.
+        addresses.retain(|other, address| known.start == 0 && *other != id && *address == known.address);
         let former = addresses.into_keys().collect();
         let voters = control
             .add_voter(id, &known.address, &former)

@@ -92,6 +92,7 @@ impl Server {
             PeerRequest::Diagnose => value(api.diagnosis.diagnose_here().await),
             PeerRequest::Report => value(api.diagnosis.report_here().await),
             PeerRequest::Actors(only) => value(self.node.tree.views(only.as_ref())),
+            PeerRequest::Identify => value((ctx.node, &ctx.tuning.address)),
             PeerRequest::Clock => value(ctx.now_ms()),
             PeerRequest::Orders(request) => value(api.ingest.orders_here(request).await),
             PeerRequest::Faults => value(agents.known().deployment_faults(&ctx.control.state())),

@@ -22,6 +22,8 @@ use crate::node::rpc;
 pub const FIRST: NodeId = NodeId(1);
 /// The pause before a node asks again: to be admitted, or whether the store answers.
 const JOIN_PAUSE: Duration = Duration::from_secs(1);
+/// How often a node asks in vain before its log says what to do. An election is over by then.
+const ROUNDS_BEFORE_ADVICE: usize = 5;
 
 /// What a process is given to become a node.
 pub struct JoinOptions {
@@ -119,7 +121,7 @@ pub async fn join(
                     FIRST
                 }
                 false => {
-                    let joined = wait_for_admission(options, identity.token, transport).await;
+                    let joined = wait_for_admission(options, identity.token, transport, addresses, objects).await;
                     addresses.know(joined.nodes.into_iter().map(|(id, address)| (id.0, address)));
                     identity.cluster = joined.cluster;
                     joined.node
@@ -230,13 +232,39 @@ async fn wait_for_owner(objects: &dyn Objects) -> Result<Option<String>, StoreEr
     }
 }
 
-async fn wait_for_admission(options: &JoinOptions, token: u64, transport: &dyn Transport) -> rpc::JoinReply {
+async fn wait_for_admission(
+    options: &JoinOptions,
+    token: u64,
+    transport: &dyn Transport,
+    addresses: &Addresses,
+    objects: &dyn Objects,
+) -> rpc::JoinReply {
     loop {
-        match rpc::join(transport, &options.ask, token, &options.address, options.program).await {
-            Ok(joined) => return joined,
-            Err(refusal) => tracing::warn!("cannot join yet: {}", refusal.message),
+        for _ in 0..ROUNDS_BEFORE_ADVICE {
+            for peer in &options.ask {
+                let refusal = match rpc::join(transport, *peer, token, &options.address, options.program).await {
+                    Ok(joined) => return joined,
+                    Err(refusal) => refusal,
+                };
+                // The number only stands for an address of `--join`.
+                let address = addresses.of(peer.0).unwrap_or_default();
+                tracing::warn!(
+                    "cannot join yet: {}",
+                    refusal.message.replace(&peer.to_string(), &address)
+                );
+            }
+            tokio::time::sleep(JOIN_PAUSE).await;
         }
-        tokio::time::sleep(JOIN_PAUSE).await;
+        // A store that does not answer must not delay the next round.
+        match tokio::time::timeout(2 * JOIN_PAUSE, ownership::owner(objects)).await {
+            Ok(Ok(Some(owner))) => tracing::warn!(
+                "the store belongs to cluster {owner}, which has not admitted this daemon. Start its daemons, and check --join. \
+                 If most of them have lost their directories, stop this daemon, and run `headwater cluster recover` with its \
+                 --dir and its store"
+            ),
+            Ok(Ok(None)) => tracing::warn!("the store belongs to no cluster: start the first daemon, or check --store"),
+            _ => {}
+        }
     }
 }
 

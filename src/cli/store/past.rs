@@ -120,6 +120,7 @@ struct CopyReport {
 impl CopyStore {
     pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
         let settings = daemon::settings([(STORE_URI, "--store", self.store)], self.config.as_deref())?;
+        crate::owner::require_of_store(&self.to)?;
         let copy = PastCopy::inspect(host, &places(&settings), &self.to)
             .await
             .map_err(failure_of)?;

@@ -81,6 +81,8 @@ pub enum PeerRequest {
     Actors(Option<DeploymentName>),
     /// To any node: its time, in milliseconds since 1970.
     Clock,
+    /// To an address of `--join`: the number of its node, and the address that it advertises.
+    Identify,
     /// To a node that was removed from the cluster, which does not learn it otherwise.
     Removed,
 }
@@ -176,24 +178,17 @@ fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, Refusal
     }
 }
 
-/// Asks the nodes of a cluster, one after the other, for a number. `token` identifies the node that joins; it is chosen once.
+/// Asks a node of a cluster for a number. `token` identifies the node that joins; it is chosen once.
 pub async fn join(
     transport: &dyn Transport,
-    peers: &[NodeId],
+    peer: NodeId,
     token: u64,
     address: &str,
     program: Program,
 ) -> Result<JoinReply, Refusal> {
-    let mut last = Refusal::new(RefusalKind::Invalid, "no node to ask is named");
     let program = serde_json::to_vec(&program).unwrap_or_default();
-    for peer in peers {
-        let question = PeerRequest::Join(token, address.to_owned());
-        match ask(transport, *peer, &question, &program, Duration::from_secs(15)).await {
-            Ok(joined) => return Ok(joined),
-            Err(refusal) => last = refusal,
-        }
-    }
-    Err(last)
+    let question = PeerRequest::Join(token, address.to_owned());
+    ask(transport, peer, &question, &program, Duration::from_secs(15)).await
 }
 
 /// Splits a request from its frame; `None` if it cannot be read.

@@ -64,7 +64,7 @@ pub async fn begin(
     plan: &RecoveryPlan,
     address: &str,
 ) -> Result<RecoveredCluster, RecoveryError> {
-    if Identity::load(kv)?.is_some() {
+    if Identity::load(kv)?.is_some_and(|identity| identity.node.is_some()) {
         return Err(RecoveryError::Taken);
     }
     let identity = Identity {
