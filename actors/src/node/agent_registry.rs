@@ -134,7 +134,8 @@ pub(crate) struct Registry {
 impl Registry {
     fn record(&mut self, request: OrdersRequest) {
         for tried in &request.tried {
-            for (_, TrySource(_, reply)) in self.trials.extract_if(.., |(_, open)| open.0.trial == tried.trial) {
+            let is_it = |open: &SourceTrial| open.trial == tried.trial && open.deployment == tried.deployment;
+            for (_, TrySource(_, reply)) in self.trials.extract_if(.., |(_, open)| is_it(&open.0)) {
                 let _ = reply.send(tried.clone());
             }
         }

@@ -1,9 +1,10 @@
 //! The audit log: entries are made before the action, and get their outcome afterwards.
 
-use headwater_model::{DeploymentName, limits};
+use headwater_model::{DeploymentName, eviction, limits};
 
 use crate::command::Command;
 use crate::records::audit::AuditEntry;
+use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::records::restores::RestoreState;
 use crate::state::State;
@@ -30,16 +31,24 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     // Daemons of level 1 count reads like all other actions.
     let is_apart = |entry: &AuditEntry| entry.is_read() && !state.level.is_first();
     for (apart, kept) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
-        let surplus = state
-            .audit
-            .iter()
-            .filter(|(_, entry)| is_apart(entry) == apart)
-            .nth_back(kept);
-        if let Some((&oldest, _)) = surplus {
-            state.audit.remove(&oldest);
+        let entries = state.audit.iter().filter(|(_, entry)| is_apart(entry) == apart);
+        if let Some(number) = surplus(entries.collect(), kept, state.level) {
+            state.audit.remove(&number);
         }
     }
     Ok(Response::Done)
+}
+
+/// The entry that has to go if there are more than `kept`.
+fn surplus(mut entries: Vec<(&u64, &AuditEntry)>, kept: usize, level: Level) -> Option<u64> {
+    let (oldest, _) = entries.iter().nth_back(kept)?;
+    if level < Level::THIRD {
+        return Some(**oldest);
+    }
+    if entries.iter().filter(|(_, entry)| entry.is_refused()).count() > limits::AUDIT_REFUSALS_KEPT {
+        entries.retain(|(_, entry)| entry.is_refused());
+    }
+    eviction::victim(entries.into_iter().map(|(number, entry)| (&entry.key, *number)))
 }
 
 pub(crate) fn end(

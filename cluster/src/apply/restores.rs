@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, ReplicaSetId, limits};
+use headwater_model::{DeploymentName, Epoch, ReplicaSetId, eviction, limits};
 
 use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
@@ -20,7 +20,13 @@ pub(crate) fn create(
     created_ms: i64,
     uses: &BTreeMap<ReplicaSetId, PinnedImage>,
 ) -> Answer {
-    if let Some((id, there)) = state.restores.iter().find(|(_, restore)| restore.token == token) {
+    // Callers choose tokens, so each deployment has its own.
+    let is_visible = |there: &Restore| state.level < Level::THIRD || there.replica_set.deployment() == set.deployment();
+    if let Some((id, there)) = state
+        .restores
+        .iter()
+        .find(|(_, there)| there.token == token && is_visible(there))
+    {
         // A repeated request may have been planned again, with another instant for its `latest`; the first answer
         // counts.
         if there.replica_set == *set {
@@ -37,7 +43,7 @@ pub(crate) fn create(
         );
         return Err(Response::refused(RefusalKind::Limit, message));
     }
-    check_start(state, uses)?;
+    check_start(state, set, uses)?;
     state.last_restore = state.last_restore.saturating_add(1);
     let restore = Restore {
         token,
@@ -62,7 +68,7 @@ pub(crate) fn create(
 }
 
 /// Whether one more restore may run, and may use these images.
-fn check_start(state: &State, uses: &BTreeMap<ReplicaSetId, PinnedImage>) -> Result<(), Response> {
+fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, PinnedImage>) -> Result<(), Response> {
     for (set, PinnedImage { image, until }) in uses {
         check_image(image)?;
         retention::check_usable(state, set, image, *until)?;
@@ -71,6 +77,17 @@ fn check_start(state: &State, uses: &BTreeMap<ReplicaSetId, PinnedImage>) -> Res
     let running = state.restores.values().filter(is_running).count();
     if running >= limits::RESTORES_RUNNING_MAX {
         let message = format!("{running} restores are running already; wait for one of them");
+        return Err(Response::refused(RefusalKind::NotReady, message));
+    }
+    let name = of.deployment();
+    let own = state
+        .restores
+        .values()
+        .filter(is_running)
+        .filter(|restore| restore.replica_set.deployment() == name)
+        .count();
+    if state.level >= Level::THIRD && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
+        let message = format!("{own} restores of {name} are running already; wait for one of them, or cancel one");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     Ok(())
@@ -90,7 +107,7 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
             return Err(Response::refused(RefusalKind::OutOfOrder, message));
         }
     }
-    check_start(state, uses)?;
+    check_start(state, &state.restores[&id].replica_set, uses)?;
     if let Some(restore) = state.restores.get_mut(&id) {
         restore.state = RestoreState::Running;
         restore.error = None;
@@ -197,13 +214,16 @@ fn forget_old_cursors(state: &mut State) {
 }
 
 fn forget_oldest(state: &mut State) {
-    let excess = state.restores.len().saturating_sub(limits::RESTORES_KEPT);
-    let ended = state
-        .restores
-        .iter()
-        .filter(|(_, restore)| restore.state != RestoreState::Running);
-    let oldest: Vec<u64> = ended.map(|(id, _)| *id).take(excess).collect();
-    for id in oldest {
+    for _ in limits::RESTORES_KEPT..state.restores.len() {
+        let ended = state
+            .restores
+            .iter()
+            .filter(|(_, restore)| restore.state != RestoreState::Running);
+        let oldest = match state.level >= Level::THIRD {
+            true => eviction::victim(ended.map(|(id, restore)| (restore.replica_set.deployment(), *id))),
+            false => ended.map(|(id, _)| *id).min(),
+        };
+        let Some(id) = oldest else { return };
         state.restores.remove(&id);
     }
 }

@@ -27,6 +27,14 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
             limits::TRASH_ENTRIES_MAX
         )));
     }
+    if let Some(TrashEntry { name, .. }) = &entry
+        && state.trash.values().filter(|other| other.name == *name).count() >= limits::TRASH_ENTRIES_PER_DEPLOYMENT
+    {
+        return Err(conflict(format!(
+            "the trash has {} entries of {name}, which is the limit: wait until some leave it, or run `headwater trash purge`",
+            limits::TRASH_ENTRIES_PER_DEPLOYMENT
+        )));
+    }
     let erased = match command {
         Command::RemoveDeployment { name } if entry.is_none() && state.level >= Level::THIRD => state
             .directory_of(name)

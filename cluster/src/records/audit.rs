@@ -30,10 +30,25 @@ pub struct AuditEntry {
     pub outcome: Option<String>,
 }
 
+/// The outcome of a rejected request begins with this.
+pub const REFUSED: &str = "refused: ";
+
+/// Whether an action only reads the past.
+pub fn is_read(action: &str) -> bool {
+    ["query", "changes", "history", "diff", "open"].contains(&action)
+}
+
 impl AuditEntry {
+    /// Whether the request was rejected.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.starts_with(REFUSED))
+    }
+
     /// Whether the action only reads the past.
     pub(crate) fn is_read(&self) -> bool {
-        ["query", "changes", "history", "diff", "open"].contains(&self.what.as_str())
+        is_read(&self.what)
     }
 
     /// Whether this is the same read as a recent one, by the same key and with the same outcome.

@@ -95,3 +95,33 @@ fn the_oldest_go() {
     assert_eq!(state.audit.len(), limits::AUDIT_KEPT);
     assert_eq!(state.audit.keys().next(), Some(&4));
 }
+
+#[test]
+fn from_level_3_on_a_flood_displaces_a_limited_part_of_other_keys_entries() {
+    let (all, refusals) = (limits::AUDIT_KEPT, limits::AUDIT_REFUSALS_KEPT);
+    for (level, flood, left) in [
+        (Level::SECOND, "refused: no", 0),
+        (Level::THIRD, "refused: no", all - refusals - 1),
+        (Level::THIRD, "done", all / 2),
+    ] {
+        let mut state = State {
+            level,
+            ..State::default()
+        };
+        for token in 0..2 * all as u64 {
+            let (key, said) = if token < all as u64 {
+                ("other", "done")
+            } else {
+                ("flood", flood)
+            };
+            let (mut begin, mut end) = (begin_audit(token), end_audit(token, None));
+            if let (Command::BeginAudit { entry }, Command::EndAudit { outcome, .. }) = (&mut begin, &mut end) {
+                (entry.key, *outcome) = (key.to_owned(), said.to_owned());
+            }
+            apply(&mut state, &begin);
+            apply(&mut state, &end);
+        }
+        let others = state.audit.values().filter(|entry| entry.key == "other");
+        assert_eq!((others.count(), state.audit.len()), (left, all), "{level:?} {flood}");
+    }
+}

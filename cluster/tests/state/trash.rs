@@ -273,11 +273,20 @@ fn a_name_is_free_at_once_and_a_recovery_keeps_both_deployments_apart() {
 #[test]
 fn a_full_trash_rejects_deletions() {
     let mut state = protected(DELAY_MS);
-    for _ in 0..limits::TRASH_ENTRIES_MAX {
-        done(&mut state, &keep("a", true));
-        done(&mut state, &keep("a", false));
+    let share = limits::TRASH_ENTRIES_PER_DEPLOYMENT;
+    for (entries, reason) in [
+        (share, "entries of shop, which"),
+        (limits::TRASH_ENTRIES_MAX - share, "entries, which"),
+    ] {
+        for id in Vec::from_iter(state.trash.keys().copied()) {
+            state.trash.get_mut(&id).unwrap().name = named("other");
+        }
+        for _ in 0..entries {
+            done(&mut state, &keep("a", true));
+            done(&mut state, &keep("a", false));
+        }
+        is_rejected(&mut state, &remove(), reason);
     }
-    is_rejected(&mut state, &remove(), "the limit");
     done(&mut state, &purge(1));
     done(&mut state, &remove());
 }

@@ -357,8 +357,7 @@ impl StatusViews {
         let known = self
             .agents
             .known()
-            .agents
-            .get(&report.agent)
+            .find(&report.agent, id.deployment())
             .map(|known| (known.request.host.clone(), known.request.version.clone()));
         let (host, version) = known.unwrap_or_default();
         let mut of_store = self.store.conditions();

@@ -16,6 +16,7 @@ pub mod kv;
 pub mod lanes;
 pub mod memory;
 pub mod real;
+pub mod shares;
 pub mod spawn;
 pub mod transport;
 

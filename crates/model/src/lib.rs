@@ -4,6 +4,7 @@
 
 pub mod backup_state;
 pub mod driver_error;
+pub mod eviction;
 pub mod ids;
 pub mod key_role;
 pub mod limits;

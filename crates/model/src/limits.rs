@@ -82,6 +82,19 @@ pub const OPLOG_SLICE_MAX_AGE_BILLED_MS: u64 = 500;
 pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
 /// The largest frame that the service accepts in a request: header and compressed payload.
 pub const FRAME_MAX_BYTES: usize = 64 * MIB;
+/// The oplog frames of one deployment that a daemon holds in memory, and likewise its other frames: two of the largest, or
+/// twelve usual sync slices.
+pub const FRAMES_PER_DEPLOYMENT_BYTES: usize = 2 * FRAME_MAX_BYTES;
+/// The same for all deployments together, so that two stalled ones leave a full share to the others.
+pub const FRAMES_OF_ALL_BYTES: usize = 3 * FRAMES_PER_DEPLOYMENT_BYTES;
+/// Connections that a daemon accepts: a quarter of [`OPEN_FILES_WANTED`].
+pub const CONNECTIONS_MAX: usize = 1024;
+/// Beyond this number each new connection closes another one. The rest is room for those that are being closed.
+pub const CONNECTIONS_KEPT: usize = CONNECTIONS_MAX - 32;
+/// Threads that read the certificate files of targets at once. A mount that hangs keeps them, so they are an eighth of the pool.
+pub const CERTIFICATE_READS_MAX: usize = 64;
+/// How long a request waits for such a file: half of the time that a plan may take.
+pub const CERTIFICATE_READ_SECONDS: u64 = 30;
 /// The most BSON that one frame may decompress to; protects against compression bombs.
 pub const FRAME_MAX_RAW_BYTES: usize = 56 * MIB;
 /// The most bytes of a frame's header.
@@ -263,8 +276,10 @@ pub const COUNT_CHANGES_MAX: u64 = 50_000;
 
 /// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
 pub const UNKNOWN_OPTIONS_MAX: usize = 8;
-/// Requests that read the past on one daemon at once. Each may fill a memtable and keep a core busy.
+/// Requests that read the past of one deployment on one daemon at once. Each may fill a memtable and keep a core busy.
 pub const PAST_READS_MAX: usize = 4;
+/// The same for all deployments together, so that a busy one leaves two places to the others.
+pub const PAST_READS_OF_ALL_MAX: usize = PAST_READS_MAX + 2;
 /// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.
 pub const PAST_READ_DEFAULT_BYTES: u64 = 100_000_000_000;
 /// How long it runs unless it asks for more: the time for those bytes at 30 MB/s.
@@ -341,6 +356,8 @@ const _: () = assert!(
 
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
+/// Those of one deployment, which leaves a quarter to the others.
+pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
 /// Restores that are kept in the control state, running ones included.
 pub const RESTORES_KEPT: usize = 500;
 /// How long `latest` and a hold wait for the backup to reach the source. An idle agent polls every two seconds at the least.
@@ -401,6 +418,8 @@ pub const HOLDS_KEPT: usize = 100;
 /// Entries in the trash. Each has an open alert, and retention reads all of them. Beyond this number deletions are
 /// rejected, since dropping an entry would let a flood of requests shorten the delay.
 pub const TRASH_ENTRIES_MAX: usize = 2000;
+/// Those of one deployment, which leaves a quarter to the others.
+pub const TRASH_ENTRIES_PER_DEPLOYMENT: usize = 1500;
 /// Patterns for collections that a deployment empties on purpose: what disappears there does not count as a loss.
 pub const PURGES_MAX: usize = 64;
 /// The longest `database.collection`, by MongoDB's own limit.
@@ -411,6 +430,8 @@ pub const ALERT_ID_MAX_BYTES: usize = 1024;
 pub const AUDIT_KEPT: usize = 1000;
 /// Reads of the past that it keeps beside them, so that no read displaces another kind of action.
 pub const AUDIT_READS_KEPT: usize = 1000;
+/// A full audit log drops rejected requests first while it has more than these, so they displace a tenth of it at most.
+pub const AUDIT_REFUSALS_KEPT: usize = AUDIT_KEPT / 10;
 /// Equal reads within this time have one entry: a graphical client sends several for each click.
 pub const AUDIT_REPEAT_MS: u64 = 3_600_000;
 /// The longest text of an action.

@@ -109,10 +109,21 @@ impl ConnectionString {
 /// Creates the driver's client; nothing is sent yet. An error says which file in the connection string cannot be used,
 /// and how to correct it.
 pub fn client(options: ClientOptions) -> Result<Client, String> {
-    let key_file = match &options.tls {
-        Some(Tls::Enabled(tls)) => tls.cert_key_file_path.clone(),
-        _ => None,
+    let (ca_file, key_file) = match &options.tls {
+        Some(Tls::Enabled(tls)) => (tls.ca_file_path.clone(), tls.cert_key_file_path.clone()),
+        _ => (None, None),
     };
+    for (option, file) in [("tlsCAFile", &ca_file), ("tlsCertificateKeyFile", &key_file)] {
+        // The driver would wait for a pipe, and read a device without end.
+        if let Some(file) = file
+            && file.metadata().is_ok_and(|found| !found.is_file())
+        {
+            return Err(format!(
+                "{} ({option}) is not a regular file; name a PEM file",
+                file.display()
+            ));
+        }
+    }
     Client::with_options(options).map_err(|error| message::of_files(&error.kind.to_string(), key_file.as_deref()))
 }
 

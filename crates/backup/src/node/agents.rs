@@ -1,12 +1,12 @@
 //! The agents that this node has heard from, and the connection strings that they try for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headwater_cluster::State;
 use headwater_cluster::alerts::Condition;
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, eviction};
 use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
 use tokio::time::Instant;
 
@@ -29,8 +29,8 @@ pub struct KnownAgent {
 /// The agents that asked this node for orders.
 #[derive(Debug, Default)]
 pub struct KnownAgents {
-    /// By their ids.
-    pub agents: BTreeMap<String, KnownAgent>,
+    /// By their ids and the scopes of their keys: an agent chooses its id, and must not replace one of other deployments.
+    agents: BTreeMap<(String, BTreeSet<DeploymentName>), KnownAgent>,
     /// The connection strings that they shall try, by the numbers of the trials.
     pub trials: BTreeMap<u64, SourceTrial>,
 }
@@ -39,7 +39,8 @@ impl KnownAgents {
     /// Records that an agent asked for orders.
     pub fn record(&mut self, request: OrdersRequest, heard_ms: i64) {
         let agents = &mut self.agents;
-        let known = agents.get(&request.agent).map(|presence| &presence.faults_since);
+        let key = (request.agent.clone(), request.scope.clone());
+        let known = agents.get(&key).map(|presence| &presence.faults_since);
         let since = |name: &DeploymentName| known.and_then(|known| known.get(name)).copied().unwrap_or(heard_ms);
         let faults_since = request
             .faults
@@ -50,27 +51,45 @@ impl KnownAgents {
             faults_since: faults_since.collect(),
             request,
         };
-        agents.insert(presence.request.agent.clone(), presence);
+        // An agent whose key was replaced leaves an entry with its former scope.
+        agents.retain(|(id, _), other| *id != key.0 || is_there(other));
+        agents.insert(key, presence);
         const REMEMBERED: usize = 256;
-        while agents.len() > REMEMBERED {
-            let oldest = agents.values().min_by_key(|p| p.heard).map(|p| p.request.agent.clone());
-            if let Some(oldest) = oldest {
-                agents.remove(&oldest);
+        if agents.len() > REMEMBERED {
+            // Agents that have gone leave first.
+            let is_any_gone = !agents.values().all(is_there);
+            let candidates = agents.iter().filter(|(_, agent)| !is_any_gone || !is_there(agent));
+            if let Some((_, key)) = eviction::victim(candidates.map(|(key, agent)| (&key.1, (agent.heard, key)))) {
+                agents.remove(&key.clone());
             }
         }
     }
 
-    /// The agents that this node has heard from.
+    /// The agent with this id whose key is for the deployment.
+    pub fn find(&self, id: &str, deployment: &DeploymentName) -> Option<&KnownAgent> {
+        let named = self
+            .agents
+            .values()
+            .filter(|agent| agent.request.agent == id && may(agent, deployment));
+        named.max_by_key(|agent| agent.heard)
+    }
+
+    /// The agents that this node has heard from. An id that several keys use has the scopes of all of them.
     pub fn contacts(&self) -> BTreeMap<String, AgentContact> {
-        let agents = &self.agents;
-        let heard = |presence: &KnownAgent| AgentContact {
-            silent_ms: presence.heard.elapsed().as_millis() as u64,
-            scope: presence.request.scope.clone(),
-        };
-        agents
-            .iter()
-            .map(|(id, presence)| (id.clone(), heard(presence)))
-            .collect()
+        let mut contacts = BTreeMap::<String, AgentContact>::new();
+        for ((id, scope), agent) in &self.agents {
+            let (silent_ms, scope) = (agent.heard.elapsed().as_millis() as u64, scope.clone());
+            let Some(contact) = contacts.get_mut(id) else {
+                contacts.insert(id.clone(), AgentContact { silent_ms, scope });
+                continue;
+            };
+            contact.silent_ms = contact.silent_ms.min(silent_ms);
+            // The empty scope means all deployments, and sorts first.
+            if !contact.scope.is_empty() {
+                contact.scope.extend(scope);
+            }
+        }
+        contacts
     }
 
     /// Why agents cannot open a stream, by deployment, as the leader knows it. Deployments that it cannot judge yet are left out.
@@ -127,18 +146,25 @@ impl KnownAgents {
 
     /// Whether an agent runs that may work for a deployment.
     pub fn has_agent_for(&self, deployment: &DeploymentName) -> bool {
-        let may = |agent: &KnownAgent| agent.request.scope.is_empty() || agent.request.scope.contains(deployment);
-        self.agents.values().any(|agent| is_there(agent) && may(agent))
+        self.agents
+            .values()
+            .any(|agent| is_there(agent) && may(agent, deployment))
     }
 
     /// The trials for an agent: those of deployments that it streams, and of those that no agent streams.
     pub fn trials_of(&self, state: &State, agent: &str) -> Vec<SourceTrial> {
         let is_its = |trial: &&SourceTrial| {
             let lease = state.leases.get(&trial.deployment);
-            lease.is_none_or(|lease| lease.agent == agent || !self.agents.get(&lease.agent).is_some_and(is_there))
+            lease.is_none_or(|lease| {
+                lease.agent == agent || !self.find(&lease.agent, &trial.deployment).is_some_and(is_there)
+            })
         };
         self.trials.values().filter(is_its).cloned().collect()
     }
+}
+
+fn may(agent: &KnownAgent, deployment: &DeploymentName) -> bool {
+    agent.request.scope.is_empty() || agent.request.scope.contains(deployment)
 }
 
 fn is_there(agent: &KnownAgent) -> bool {

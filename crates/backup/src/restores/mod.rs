@@ -217,7 +217,8 @@ fn ordered_before(set: &ReplicaSetContext, order: &RestoreOrder) -> Result<Resul
         return Ok(Err(set.ctx.host.entropy.number()));
     };
     let state = set.ctx.control.state();
-    match state.restores.iter().find(|(_, restore)| restore.token == token) {
+    let is_it = |restore: &Restore| restore.token == token && restore.replica_set.deployment() == set.id.deployment();
+    match state.restores.iter().find(|(_, restore)| is_it(restore)) {
         Some((id, restore)) => same(*id, restore, &order.request).map(Ok),
         None => Ok(Err(token)),
     }

@@ -1,7 +1,12 @@
 //! Reads the connection string of a target.
 
+use std::time::Duration;
+
+use headwater_model::limits::{CERTIFICATE_READ_SECONDS, CERTIFICATE_READS_MAX};
 use headwater_mongo::{ConnectionString, message};
-use mongodb::options::ClientOptions;
+use mongodb::Client;
+use mongodb::options::{ClientOptions, Tls};
+use tokio::sync::Semaphore;
 
 /// Reads a connection string; `Err` says what is wrong with it, without secrets.
 pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
@@ -18,6 +23,28 @@ pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
 pub fn stray_database(uri: &str) -> Option<String> {
     let parsed = ConnectionString::parse(uri).ok()?;
     parsed.stray_database().map(str::to_owned)
+}
+
+/// Creates the driver's client. The driver reads certificate files synchronously, and a caller may name one on a mount that
+/// hangs, so that happens on another thread.
+#[expect(clippy::disallowed_methods, reason = "the simulation never uses the driver")]
+pub(super) async fn client(options: ClientOptions) -> Result<Client, String> {
+    static READS: Semaphore = Semaphore::const_new(CERTIFICATE_READS_MAX);
+    if !matches!(options.tls, Some(Tls::Enabled(_))) {
+        return headwater_mongo::client(options);
+    }
+    let reading = async {
+        let place = READS.acquire().await;
+        let created = tokio::task::spawn_blocking(move || {
+            let _place = place;
+            headwater_mongo::client(options)
+        });
+        created.await.map_err(|error| error.to_string())?
+    };
+    let read = tokio::time::timeout(Duration::from_secs(CERTIFICATE_READ_SECONDS), reading).await;
+    read.map_err(|_| {
+        format!("its certificate files were not read within {CERTIFICATE_READ_SECONDS} s; check the daemon's mounts")
+    })?
 }
 
 #[cfg(test)]

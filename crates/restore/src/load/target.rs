@@ -151,7 +151,9 @@ impl Target {
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
         let has_login = options.credential.is_some();
-        let client = headwater_mongo::client(options).map_err(|detail| LoadFault::Uri { detail })?;
+        let client = address::client(options)
+            .await
+            .map_err(|detail| LoadFault::Uri { detail })?;
         let listener = Listener::default();
         Ok(Target {
             client,
