@@ -11,12 +11,13 @@ static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 /// Hexadecimal digits of the secret in an API key, a cluster key and a master key.
 const KEY_DIGITS: usize = 64;
 
-/// Writes to standard error, and keeps a copy. The log writes each event with one call.
+/// Writes to standard error without secrets, and keeps a copy. The log writes each event with one call.
 pub struct Tee;
 
 impl Write for Tee {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = shortened(String::from_utf8_lossy(event).trim_end());
+        let text = headwater_model::redact::text(&String::from_utf8_lossy(event));
+        let line = shortened(text.trim_end());
         {
             let mut recent = RECENT.lock();
             if recent.len() == SUPPORT_LOG_LINES {
@@ -24,7 +25,7 @@ impl Write for Tee {
             }
             recent.push_back(line);
         }
-        io::stderr().write_all(event).map(|()| event.len())
+        io::stderr().write_all(text.as_bytes()).map(|()| event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -4,7 +4,8 @@ use headwater_backup::base::submit::submit;
 use headwater_cluster::Command;
 use headwater_cluster::audit::AuditEntry;
 use headwater_cluster::times::rfc3339;
-use headwater_model::DeploymentName;
+use headwater_host::Host;
+use headwater_model::{DeploymentName, redact};
 use headwater_protocol::access::AuditView;
 use headwater_protocol::agent::Refusal;
 
@@ -27,6 +28,11 @@ pub struct AuditOutcome {
 }
 
 impl Access {
+    /// The environment, for a task that records an outcome after its request has gone.
+    pub fn host(&self) -> &Host {
+        &self.ctx.host
+    }
+
     /// Records that `caller` is about to do `what`. If this fails, the action must not be carried out.
     pub async fn begin_audit(
         &self,
@@ -57,7 +63,7 @@ impl Access {
             token: begun.0,
             deployment: became.deployment,
             restore: became.restore,
-            outcome: became.outcome,
+            outcome: redact::text(&became.outcome),
         };
         if let Err(refusal) = submit(&self.ctx.control, command).await {
             tracing::warn!(target: "audit", "an outcome could not be recorded: {}", refusal.message);

@@ -84,6 +84,22 @@ impl Cluster {
         }
     }
 
+    /// Whether neither a leader nor a majority answers this node, so that waiting for an election is in vain.
+    pub fn lacks_majority(&self) -> bool {
+        let (control, health) = (&self.ctx.control, self.peers.health());
+        let is_lost = |id: &NodeId| {
+            health
+                .get(id)
+                .is_some_and(|node| node.is_lost(self.ctx.tuning.node_timeouts))
+        };
+        let voters = control.voters();
+        let lost = voters.iter().filter(|id| is_lost(id)).count();
+        let has_leader = control
+            .leader()
+            .is_some_and(|leader| leader != self.ctx.node && !is_lost(&leader));
+        lost > 0 && 2 * lost >= voters.len() && !has_leader && !self.member.is_removed()
+    }
+
     /// Whether this node can serve requests. The control state of a node without a cluster may be long out of date.
     pub fn ready(&self) -> Result<(), Refusal> {
         let control = &self.ctx.control;

@@ -107,7 +107,8 @@ impl Past {
         };
         let mut running = self.begin_run(author, (name, "rewind"), run, view, summary).await?;
         rewind::write(&writes, &mut session, &mut running.view, out).await?;
-        running.finish().await;
+        let has_failed = running.view.refused > 0;
+        running.finish(has_failed).await;
         Ok(())
     }
 

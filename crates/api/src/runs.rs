@@ -1,6 +1,6 @@
 //! Records each run of undo and rewind in the audit log: an entry before its first write, and its counts at the end.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use headwater_host::Host;
 use headwater_model::{DeploymentName, limits};
@@ -17,6 +17,8 @@ pub struct Author {
     pub access: Arc<Access>,
     /// The caller.
     pub caller: Principal,
+    /// Gets the outcome of the run, for the entry of the request that began it.
+    pub outcome: Arc<OnceLock<String>>,
 }
 
 /// A run whose entry has no outcome yet. Dropping it records one, so a run that ends with its connection has one too.
@@ -26,6 +28,7 @@ pub(crate) struct Running<V> {
     is_finished: bool,
     summary: fn(&V) -> String,
     ticket: AuditTicket,
+    outcome: Arc<OnceLock<String>>,
     access: Arc<Access>,
     host: Host,
 }
@@ -34,7 +37,11 @@ impl Past {
     /// Records a run. If this fails, it must not write.
     pub(crate) async fn begin_run<V>(
         &self,
-        Author { access, caller }: Author,
+        Author {
+            access,
+            caller,
+            outcome,
+        }: Author,
         (name, what): (&DeploymentName, &str),
         run: Run,
         view: V,
@@ -53,6 +60,7 @@ impl Past {
             is_finished: false,
             summary,
             ticket,
+            outcome,
             access,
             host: self.ctx.host.clone(),
         })
@@ -74,16 +82,19 @@ impl Past {
 }
 
 impl<V> Running<V> {
-    /// Records that the run has done all that it could.
-    pub async fn finish(mut self) {
-        let outcome = self.outcome("finished");
+    /// Records that the run has done all that it could. It has failed if the server rejected writes.
+    pub async fn finish(mut self, has_failed: bool) {
+        let outcome = self.outcome(if has_failed { "failed" } else { "finished" });
         self.access.end_audit(self.ticket, outcome).await;
         self.is_finished = true;
     }
 
     fn outcome(&self, end: &str) -> AuditOutcome {
         AuditOutcome {
-            outcome: format!("{end}: {}", (self.summary)(&self.view)),
+            outcome: self
+                .outcome
+                .get_or_init(|| format!("{end}: {}", (self.summary)(&self.view)))
+                .clone(),
             ..AuditOutcome::default()
         }
     }

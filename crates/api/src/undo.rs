@@ -118,7 +118,8 @@ impl Past {
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
             .await?;
-        running.finish().await;
+        // An undo counts rejected writes among its conflicts.
+        running.finish(false).await;
         Ok(())
     }
 }

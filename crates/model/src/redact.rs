@@ -14,22 +14,56 @@ pub fn uri(text: &str) -> String {
     format!("{scheme}://{shown}")
 }
 
-/// Removes the secrets of all connection strings in a text.
+/// Removes the secrets of all connection strings and API keys in a text. JSON stays valid.
 pub fn text(text: &str) -> String {
-    let is_end = |c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '`' | ')' | ';');
     let (mut out, mut rest) = (String::new(), text);
-    while let Some(at) = ["mongodb://", "mongodb+srv://", "http://", "https://"]
-        .iter()
-        .filter_map(|s| rest.find(s))
-        .min()
-    {
-        out.push_str(&rest[..at]);
-        let found = &rest[at..];
-        let end = found.find(is_end).unwrap_or(found.len());
-        out.push_str(&uri(&found[..end]));
-        rest = &found[end..];
+    while let Some((before, found, after)) = split_at_uri(rest) {
+        // Advice shows the form of a login with these words.
+        let is_open = found.contains("://USER:PASSWORD@HOST") || for_storage(found) == found;
+        out.push_str(before);
+        out.push_str(&if is_open { found.to_owned() } else { uri(found) });
+        rest = after;
     }
-    out + rest
+    without_keys(&(out + rest))
+}
+
+/// Whether a text has an API key, or a connection string with a password.
+pub fn has_secret(text: &str) -> bool {
+    let mut uris = std::iter::successors(split_at_uri(text), |(_, _, after)| split_at_uri(after));
+    let has_password = |found: &str| {
+        let login = found.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+        login.is_some_and(|(login, _)| login.contains(':')) || found.to_lowercase().contains("password=")
+    };
+    uris.any(|(_, found, _)| found.starts_with("mongodb") && has_password(found)) || without_keys(text) != text
+}
+
+/// The text before the first URI, the URI, and the text after it.
+fn split_at_uri(text: &str) -> Option<(&str, &str, &str)> {
+    let start = text.match_indices("://").find_map(|(at, _)| {
+        let mut schemes = ["mongodb", "mongodb+srv", "http", "https"].into_iter();
+        schemes.find_map(|scheme| text[..at].strip_suffix(scheme).map(str::len))
+    })?;
+    let (before, rest) = text.split_at(start);
+    let word = rest
+        .split(|c: char| c.is_whitespace() || c.is_control() || c == '"')
+        .next()?;
+    // A password may contain punctuation. A backslash at the end escapes the closing quote.
+    let found = word.trim_end_matches(['\'', '`', ')', ';', ',', ':', '\\']);
+    Some((before, found, &rest[found.len()..]))
+}
+
+/// Shows `hw_ID_SECRET` as `hw_ID_***`.
+fn without_keys(text: &str) -> String {
+    /// Half of a secret: a message may quote a truncated key, and a name rarely has so many.
+    const SECRET_DIGITS: usize = 32;
+    let hidden = |part: &str| {
+        let (id, secret) = part.split_once('_')?;
+        let rest = secret.trim_start_matches(|c: char| c.is_ascii_hexdigit());
+        (id.len() == 8 && secret.len() - rest.len() >= SECRET_DIGITS).then(|| format!("{id}_***{rest}"))
+    };
+    let mut parts = text.split("hw_");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |out, part| out + "hw_" + hidden(part).as_deref().unwrap_or(part))
 }
 
 /// The hosts of a connection string, which a user types to confirm; empty if they cannot be determined.
@@ -117,6 +151,30 @@ mod tests {
             ),
         ] {
             assert_eq!(text(said), shown);
+        }
+    }
+
+    #[test]
+    fn only_secrets_are_removed_whatever_surrounds_them() {
+        let key = format!("key hw_0123abcd_{}.", "f".repeat(64));
+        for (said, shown) in [
+            ("(mongodb://u:a')b;c@h)", "(mongodb://***@h)"),
+            (
+                r#"{"m":"\"mongodb://h/?proxyPassword=p\""}"#,
+                r#"{"m":"\"mongodb://h/\""}"#,
+            ),
+            (&key, "key hw_0123abcd_***."),
+        ] {
+            assert_eq!(text(said), shown);
+            assert!(has_secret(said) && !has_secret(shown), "{said}");
+        }
+        for open in [
+            "mongodb://USER:PASSWORD@HOST:PORT/?OPTIONS",
+            "mongodb://h/?tls=true",
+            "https://",
+            "hw_é_1",
+        ] {
+            assert_eq!(text(open), open);
         }
     }
 

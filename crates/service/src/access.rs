@@ -10,12 +10,15 @@ use headwater_api::access::Principal;
 use headwater_model::DeploymentName;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
-use crate::audit;
+use crate::connections::{self, Owner};
 use crate::error::ApiError;
 use crate::permissions::Permission;
+use crate::{audit, secrets};
 
 /// The longest key that is hashed; keys that this service makes have 76 bytes.
 const KEY_MAX_BYTES: usize = 512;
+/// The one action that a daemon serves before it is ready.
+pub(crate) const CLUSTER_STATUS: &str = "cluster status";
 
 /// A request whose caller may make it. Only [`authorize`] creates one, and handlers of endpoints that need a key reach the engine
 /// through it.
@@ -61,8 +64,14 @@ pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> R
     let header = http.headers().get(header::AUTHORIZATION);
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
     let api = http.app_data::<web::Data<Api>>().ok_or_else(ApiError::not_wired)?;
-    api.cluster.ready()?;
-    let caller = api.access.bearer(key).ok_or_else(ApiError::unknown_key)?;
+    let caller = api.access.bearer(key);
+    // A daemon that cannot become ready shows which nodes it misses.
+    if !(action == CLUSTER_STATUS && caller.is_some() && api.cluster.lacks_majority()) {
+        api.cluster.ready()?;
+    }
+    let caller = caller.ok_or_else(ApiError::unknown_key)?;
+    connections::used_by(&http, Owner::Key(caller.id.clone()));
+    secrets::reject_in_url(&http)?;
     let named = http.match_info().get("name").or(http.match_info().get("deployment"));
     if let Err(fault) = permit(&caller, right, named) {
         audit::log_denied(&caller, action, http.path(), &fault);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use headwater_backup::base::archive::ArchiveStream;
 
+use crate::audit::{Entry, Streaming};
 use crate::endpoint::{Content, Output};
 
 /// Why the stream was interrupted. Only the log shows it; the client just sees a closed connection.
@@ -31,24 +32,31 @@ impl Output for Archive {
         Content::Bytes("application/octet-stream")
     }
 
-    fn into_response(self) -> HttpResponse {
-        streamed("application/octet-stream", self.0)
+    fn into_response(self, entry: &mut Option<Entry>) -> HttpResponse {
+        streamed("application/octet-stream", self.0, entry.take())
     }
 }
 
 /// An answer whose body is a stream.
-pub(crate) fn streamed(media_type: &'static str, stream: ArchiveStream) -> HttpResponse {
+pub(crate) fn streamed(media_type: &'static str, stream: ArchiveStream, entry: Option<Entry>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(media_type)
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-        .streaming(pieces(stream))
+        .streaming(pieces(stream, entry.map(Entry::streaming)))
 }
 
-fn pieces(archive: ArchiveStream) -> impl Stream<Item = Result<Bytes, Interrupted>> {
-    stream::unfold(Some(archive), |archive| async {
-        let mut archive = archive?;
-        match archive.next().await? {
-            Ok(piece) => Some((Ok(piece), Some(archive))),
+fn pieces(archive: ArchiveStream, entry: Option<Streaming>) -> impl Stream<Item = Result<Bytes, Interrupted>> {
+    stream::unfold(Some((archive, entry)), |state| async {
+        let (mut archive, mut entry) = state?;
+        let piece = archive.next().await;
+        // The audit log has the outcome before the reader has it.
+        if let Some(outcome) = archive.outcome()
+            && let Some(entry) = entry.take()
+        {
+            entry.end(outcome).await;
+        }
+        match piece? {
+            Ok(piece) => Some((Ok(piece), Some((archive, entry)))),
             Err(refusal) => {
                 tracing::warn!(reason = refusal.message, "archive stream interrupted");
                 Some((Err(Interrupted(refusal.message)), None))
@@ -90,7 +98,7 @@ mod tests {
                 End::Vanished => drop(writer),
             }
         });
-        Archive(stream).into_response()
+        Archive(stream).into_response(&mut None)
     }
 
     async fn received(end: End) -> Vec<u8> {

@@ -1,10 +1,16 @@
 //! The audit log. An entry is written before the action is carried out, and its outcome is added afterwards. Both are in the
 //! control state; the log of this process has them, too (target `audit`).
 
+use std::sync::{Arc, OnceLock};
+
 use actix_web::HttpMessage;
 use headwater_api::access::Principal;
 use headwater_api::audit::{AuditOutcome, AuditTicket};
+use headwater_cluster::audit::{REFUSED, is_read};
+use headwater_host::Task;
 use headwater_model::DeploymentName;
+use headwater_protocol::agent::RefusalKind;
+use tokio::sync::oneshot;
 
 use crate::access::Authorized;
 use crate::error::ApiError;
@@ -17,6 +23,8 @@ pub(crate) struct Details {
     pub(crate) restore: Option<u64>,
     /// What the action was about, such as `key alice, viewer`.
     pub(crate) about: Option<String>,
+    /// The outcome of the undo or rewind that the request has begun.
+    pub(crate) run: Arc<OnceLock<String>>,
 }
 
 impl Authorized {
@@ -30,56 +38,123 @@ impl Authorized {
 pub(crate) struct Entry {
     request: Authorized,
     action: &'static str,
-    deployment: Option<DeploymentName>,
-    begun: AuditTicket,
+    /// `None` if only the log of this process has the entry.
+    ticket: Option<AuditTicket>,
 }
 
 /// Writes the entry for an action that is about to be carried out. If this fails, the action must not be carried out.
 pub(crate) async fn begin(request: Authorized, action: &'static str) -> Result<Entry, ApiError> {
+    let (api, caller, path) = (&request.api, &request.caller, request.http.path());
     let deployment = request.deployment().ok();
-    let path = request.http.path();
-    let begun = request
-        .api
-        .access
-        .begin_audit(&request.caller, action, path, deployment.clone())
-        .await?;
+    let ticket = if is_read(action) && api.cluster.lacks_majority() {
+        log(
+            caller,
+            action,
+            path,
+            deployment.as_ref(),
+            "begun without a majority, so only this log has it",
+        );
+        None
+    } else {
+        Some(api.access.begin_audit(caller, action, path, deployment).await?)
+    };
     Ok(Entry {
         request,
         action,
-        deployment,
-        begun,
+        ticket,
     })
+}
+
+/// The entry of a request whose answer is still being streamed. Dropping it records that the reader has gone.
+pub(crate) struct Streaming(oneshot::Sender<Result<(), RefusalKind>>, Task<()>);
+
+impl Streaming {
+    /// Adds the outcome.
+    pub(crate) async fn end(self, outcome: Result<(), RefusalKind>) {
+        // These fail only if the process is ending.
+        _ = self.0.send(outcome);
+        _ = self.1.await;
+    }
 }
 
 impl Entry {
     /// Adds the outcome. `fault` is the error that the caller got, if any.
     pub(crate) async fn end(self, fault: Option<&ApiError>) {
-        let http = &self.request.http;
-        let details = http.extensions().get::<Details>().cloned().unwrap_or_default();
+        let details = self.details();
         let outcome = match fault {
-            Some(fault) => format!("refused: {fault}"),
+            Some(fault) => format!("{REFUSED}{fault}"),
             None => success(details.about.as_deref(), details.restore),
         };
-        let deployment = details.deployment.or(self.deployment);
-        let caller = &self.request.caller;
-        let shown = deployment.as_ref().map(tracing::field::display);
-        tracing::event!(
-            target: "audit",
-            tracing::Level::INFO,
-            "who" = caller.name.as_str(),
-            key = caller.id.as_str(),
-            what = self.action,
-            path = http.path(),
-            deployment = shown,
-            outcome
-        );
-        let became = AuditOutcome {
-            deployment,
-            restore: details.restore,
-            outcome,
-        };
-        self.request.api.access.end_audit(self.begun, became).await;
+        self.record(async { outcome }).await;
     }
+
+    /// Leaves the outcome open until the stream of the answer ends.
+    pub(crate) fn streaming(self) -> Streaming {
+        let (Details { about, run, .. }, host) = (self.details(), self.request.api.access.host().clone());
+        let (sender, ended) = oneshot::channel::<Result<(), RefusalKind>>();
+        let outcome = async move {
+            let (ended, about) = (ended.await, about.unwrap_or_default());
+            match (run.get(), ended) {
+                (Some(run), _) => format!("{run} ({about})"),
+                (None, Ok(Ok(()))) => format!("done: {about}"),
+                // The message may quote a document, and the control state is not encrypted.
+                (None, Ok(Err(kind))) => format!("failed with status {}: {about}", kind.status()),
+                (None, Err(_)) => format!("stopped by its reader: {about}"),
+            }
+        };
+        Streaming(sender, host.spawn(self.record(outcome)))
+    }
+
+    fn details(&self) -> Details {
+        self.request.http.extensions().get().cloned().unwrap_or_default()
+    }
+
+    /// Records the outcome once it is known. The future does not hold the request, so any thread can run it.
+    fn record(self, outcome: impl Future<Output = String>) -> impl Future<Output = ()> {
+        let Details {
+            deployment, restore, ..
+        } = self.details();
+        let Entry {
+            request,
+            action,
+            ticket,
+        } = self;
+        let deployment = deployment.or(request.deployment().ok());
+        let (access, caller, path) = (
+            request.api.access.clone(),
+            request.caller,
+            request.http.path().to_owned(),
+        );
+        async move {
+            let outcome = outcome.await;
+            log(&caller, action, &path, deployment.as_ref(), &outcome);
+            if let Some(ticket) = ticket {
+                access
+                    .end_audit(
+                        ticket,
+                        AuditOutcome {
+                            deployment,
+                            restore,
+                            outcome,
+                        },
+                    )
+                    .await;
+            }
+        }
+    }
+}
+
+fn log(caller: &Principal, action: &str, path: &str, deployment: Option<&DeploymentName>, outcome: &str) {
+    tracing::event!(
+        target: "audit",
+        tracing::Level::INFO,
+        "who" = caller.name.as_str(),
+        key = caller.id.as_str(),
+        what = action,
+        path,
+        deployment = deployment.map(tracing::field::display),
+        outcome
+    );
 }
 
 /// Logs a request that was refused because of its key. The control state gets no entry: with any valid key, a caller could

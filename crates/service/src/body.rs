@@ -9,6 +9,7 @@ use actix_web::http::header;
 use actix_web::{HttpRequest, web};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
+use headwater_host::shares::{Share, Shares};
 use headwater_model::limits;
 use serde::de::DeserializeOwned;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
@@ -16,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
+use crate::secrets;
 
 /// The largest JSON body.
 const JSON_MAX_BYTES: usize = limits::MIB;
@@ -25,7 +27,7 @@ const PIECE_DEADLINE: Duration = Duration::from_secs(30);
 const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
 /// The same for a call of another daemon, including the wait for memory. No daemon waits longer for an answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
-/// Frames in memory at once, over all connections. Further ones wait before their bodies are read.
+/// Frames that are decoded and stored at once. A frame takes its place when it has arrived, so a slow sender holds none.
 const FRAMES_AT_ONCE: usize = 16;
 /// Of these, so many are kept for the oplog, which must not wait behind initial syncs: its source discards old entries.
 const FRAMES_FOR_OPLOG: usize = 4;
@@ -34,6 +36,10 @@ const FRAMES_FOR_OPLOG: usize = 4;
 pub(crate) struct FrameBudget {
     all: Arc<Semaphore>,
     documents: Arc<Semaphore>,
+    /// The bytes of oplog frames, by deployment. They are reserved before a body is read.
+    oplog_bytes: Shares,
+    /// The same for all other frames.
+    document_bytes: Shares,
 }
 
 /// The permits of one frame.
@@ -41,7 +47,10 @@ type FramePlace = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 impl Default for FrameBudget {
     fn default() -> Self {
+        let bytes = || Shares::new(limits::FRAMES_OF_ALL_BYTES, limits::FRAMES_PER_DEPLOYMENT_BYTES);
         FrameBudget {
+            oplog_bytes: bytes(),
+            document_bytes: bytes(),
             all: Arc::new(Semaphore::new(FRAMES_AT_ONCE)),
             documents: Arc::new(Semaphore::new(FRAMES_AT_ONCE - FRAMES_FOR_OPLOG)),
         }
@@ -49,7 +58,7 @@ impl Default for FrameBudget {
 }
 
 impl FrameBudget {
-    /// Waits until a frame for this path may be read.
+    /// Waits until a frame for this path may be processed.
     async fn place(&self, path: &str) -> Result<FramePlace, AcquireError> {
         let of_documents = match path.ends_with("/oplog") {
             true => None,
@@ -62,7 +71,7 @@ impl FrameBudget {
 /// A received frame with its permit: drop it once the frame is processed.
 pub(crate) struct FrameBody {
     pub(crate) bytes: Bytes,
-    pub(crate) _place: FramePlace,
+    pub(crate) _place: (Share, FramePlace),
 }
 
 /// Reads a frame.
@@ -72,9 +81,20 @@ pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<Fr
     let places = req
         .app_data::<web::Data<FrameBudget>>()
         .ok_or_else(ApiError::not_wired)?;
-    let _place = places.place(req.path()).await.map_err(|_| ApiError::not_wired())?;
-    let bytes = read(payload, declared, limits::FRAME_MAX_BYTES).await?;
-    Ok(FrameBody { bytes, _place })
+    let memory = if req.path().ends_with("/oplog") {
+        &places.oplog_bytes
+    } else {
+        &places.document_bytes
+    };
+    let most = declared.map_or(limits::FRAME_MAX_BYTES, |len| len as usize);
+    let share = memory.take(req.match_info().query("deployment"), most as u32).await;
+    let share = share.map_err(|_| ApiError::not_wired())?;
+    let bytes = read(payload, declared, most).await?;
+    let place = places.place(req.path()).await.map_err(|_| ApiError::not_wired())?;
+    Ok(FrameBody {
+        bytes,
+        _place: (share, place),
+    })
 }
 
 /// A received call with its share of the memory budget, which can be released once the caller is verified.
@@ -108,6 +128,12 @@ pub(crate) async fn call(
 /// Reads JSON.
 pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
     let bytes = read(payload, declared(req), JSON_MAX_BYTES).await?;
+    // Agents relay what their sources say, which must never stop a backup.
+    if !req.path().starts_with("/agent/")
+        && let Ok(value) = serde_json::from_slice(&bytes)
+    {
+        secrets::reject_in_json(&value, "")?;
+    }
     serde_json::from_slice(&bytes).map_err(|e| ApiError::malformed(&e))
 }
 

@@ -78,11 +78,14 @@ impl Endpoint {
         let make_route = move |is_audited| {
             web::to(move |http, payload| async move {
                 let request = access::authorize(http, right, action)?;
-                let entry = match is_audited {
+                let mut entry = match is_audited {
                     true => Some(audit::begin(request.clone(), action).await?),
                     false => None,
                 };
-                let answer = handler.run(request, payload).await.map(Output::into_response);
+                let answer = handler
+                    .run(request, payload)
+                    .await
+                    .map(|output| output.into_response(&mut entry));
                 if let Some(entry) = entry {
                     entry.end(answer.as_ref().err()).await;
                 }
@@ -263,7 +266,8 @@ impl<T: DeserializeOwned> Input for Query<T> {
 pub(crate) trait Output {
     fn content() -> Content;
 
-    fn into_response(self) -> HttpResponse;
+    /// An answer that is streamed takes the audit entry, since its outcome is not known yet.
+    fn into_response(self, entry: &mut Option<audit::Entry>) -> HttpResponse;
 }
 
 impl<T: Serialize> Output for T {
@@ -271,7 +275,7 @@ impl<T: Serialize> Output for T {
         Content::Json(type_name::<T>())
     }
 
-    fn into_response(self) -> HttpResponse {
+    fn into_response(self, _: &mut Option<audit::Entry>) -> HttpResponse {
         HttpResponse::Ok().json(self)
     }
 }

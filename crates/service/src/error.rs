@@ -4,7 +4,7 @@ use std::fmt;
 
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
-use headwater_model::{InvalidName, KeyRole};
+use headwater_model::{InvalidName, KeyRole, redact};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 /// A refusal and the HTTP status of its answer, which can be more specific than that of its kind.
@@ -140,7 +140,10 @@ impl ResponseError for ApiError {
             }
             _ => &mut response,
         };
-        response.json(&self.refusal)
+        response.json(Refusal {
+            message: redact::text(&self.refusal.message),
+            ..self.refusal.clone()
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 
 use crate::body_budget::BodyBudget;
+use crate::connections::{self, Owner};
 use crate::error::ApiError;
 use crate::{body, resource};
 
@@ -44,6 +45,7 @@ async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, A
         return Err(ApiError::unknown_key());
     }
     callers.record_verified(req.peer_addr().map(|from| from.ip()));
+    connections::used_by(&req, Owner::Node(envelope.from));
     // Release the memory budget now, because serving this call may wait for other calls.
     drop(call.permit);
     let answer = door.server.serve(envelope.kind, call.bytes.into()).await;

@@ -6,11 +6,12 @@
 //! * `api`: the endpoints and their handlers, by subject; `endpoint`: what an endpoint is, and how its handler is called.
 //! * `access`: checks whether the caller may make a request; `permissions`: the rights of each role; `audit`: the audit log.
 //! * `probes`, `console`: what needs no key.
-//! * `body`: bodies with a limit and a deadline.
+//! * `body`: bodies with a limit and a deadline; `secrets`: rejects a secret in the wrong field.
 //! * `error`: every answer other than 2xx is a `Refusal` in JSON, whatever went wrong.
 //! * `internal`: the endpoint for other daemons; `body_budget`: limits the memory for calls whose sender is not verified yet.
 //! * `archive`: streams archives so that an incomplete one is never taken for complete.
 //! * `server`: listens for connections; `accept`: accepts them, with TLS if it is configured.
+//! * `connections`: keeps room for new connections.
 
 mod accept;
 mod access;
@@ -19,6 +20,7 @@ mod archive;
 mod audit;
 mod body;
 mod body_budget;
+mod connections;
 mod console;
 #[cfg(test)]
 mod docs;
@@ -29,6 +31,7 @@ mod panic_middleware;
 mod permissions;
 mod probes;
 mod request_id;
+mod secrets;
 mod server;
 
 use std::sync::Arc;
@@ -102,6 +105,7 @@ fn resource(path: &str, methods: Vec<Method>) -> Resource {
 }
 
 async fn no_such_place(req: HttpRequest) -> Result<String, ApiError> {
+    secrets::reject_in_url(&req)?;
     Err(ApiError::no_such_place(req.path()))
 }
 

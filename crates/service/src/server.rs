@@ -7,19 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_http::HttpService;
-use actix_service::{IntoServiceFactory, ServiceFactoryExt, fn_service, map_config};
-use actix_web::App;
+use actix_service::{IntoServiceFactory, Service, ServiceFactoryExt, apply_fn_factory, fn_service, map_config};
 use actix_web::dev::AppConfig;
+use actix_web::{App, web};
 use headwater_api::Api;
 use headwater_host::real::TlsAcceptor;
+use headwater_model::limits;
+use tokio::net::TcpStream;
 
 use crate::accept::accept;
+use crate::connections::Connections;
 use crate::internal::PeerEndpoint;
 
 /// Threads that serve connections. The engine has threads of its own.
 const WORKERS: usize = 2;
 /// The most connections of each worker.
-const CONNECTIONS_PER_WORKER: usize = 512;
+const CONNECTIONS_PER_WORKER: usize = limits::CONNECTIONS_MAX / WORKERS;
 /// A connection that has not sent the head of a request by then is closed.
 const HEAD_DEADLINE: Duration = Duration::from_secs(10);
 /// How long an idle connection is kept. Agents send more often than this, so their connections stay open.
@@ -54,10 +57,12 @@ pub async fn serve(
         .shutdown_timeout(DRAIN_SECONDS)
         .disable_signals();
     let ending = builder.graceful_shutdown_signal();
-    // The same as actix-web's own server, except for `welcome`.
+    let connections = Arc::<Connections>::default();
+    // The same as actix-web's own server, except for `accept` and `connections`.
     let factory = move || {
-        let (tls, ending) = (tls.clone(), ending.clone());
+        let (tls, ending, connections) = (tls.clone(), ending.clone(), connections.clone());
         let app = App::new()
+            .app_data(web::Data::from(connections.clone()))
             .configure(&wiring)
             .into_factory()
             .map_err(|error: actix_web::Error| error.error_response());
@@ -70,7 +75,10 @@ pub async fn serve(
             .client_request_timeout(HEAD_DEADLINE)
             .client_disconnect_timeout(Duration::from_secs(5))
             .h1(map_config(app, |_| AppConfig::default()));
-        fn_service(move |stream| accept(stream, tls.clone())).and_then(http)
+        let service = fn_service(move |stream| accept(stream, tls.clone())).and_then(http);
+        apply_fn_factory(service, move |stream: TcpStream, service| {
+            connections.clone().serve(stream.peer_addr().ok(), service.call(stream))
+        })
     };
     let bound = match socket {
         Some(socket) => builder.listen("service", socket, factory),

@@ -1,12 +1,16 @@
-//! What operators rely on: `doctor`, support bundles, recovery kits, systemd, Kubernetes and monitoring.
+//! What operators rely on: `doctor`, support bundles, recovery kits, systemd, Kubernetes, monitoring, limits for
+//! callers, and the way back from the loss of daemons.
 
 mod actors;
+mod callers;
 mod doctor;
+mod every_route;
 mod kubernetes;
 mod monitoring;
 mod recovery_kit;
 mod support;
 mod systemd;
+mod way_back;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

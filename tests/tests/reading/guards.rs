@@ -80,6 +80,8 @@ async fn reading_needs_the_right_to_restore_is_audited_and_has_limits() -> Resul
     refused(headwater, one, 75, "requests about the past already").await?;
     readers.pop();
     until_free().await?;
+    let is_logged = |log: &Value| log.to_string().contains("stopped by its reader").then_some(());
+    headwater.until("the outcome", &["access", "log"], is_logged).await?;
     let mut late = stalled_reader(headwater, "{}", 1).await?;
     until_free().await?;
     let mut answer = String::new();

@@ -8,6 +8,21 @@ fn counts(report: Value) -> Value {
     pick(&json!([report]), &["insert", "replace", "delete", "kept", "written"])[0].take()
 }
 
+/// Requires this outcome of the last request for a rewind in the audit log.
+async fn logged(headwater: &Headwater, outcome: &str) -> Result<()> {
+    let log = ask(headwater, "access log").await?;
+    let entry = log
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|entry| entry["what"] == "rewind");
+    ensure!(
+        entry.is_some_and(|entry| entry["outcome"].to_string().contains(outcome)),
+        "{entry:?}"
+    );
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewind_undoes_what_is_chosen_and_can_be_undone() -> Result<()> {
     let env = TestEnvironment::new().await?;
@@ -85,6 +100,7 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
         "address of the source",
     )
     .await?;
+    logged(headwater, "failed with status 409: rewind of shop.orders").await?;
     let rewind = format!("{command} {}", shop.source.uri());
     let admin = shop.source.client().database("admin");
 
@@ -95,6 +111,7 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
         .run_command(doc! { "configureFailPoint": "failCommand", "mode": { "skip": 1 }, "data": broken })
         .await?;
     refused(headwater, &rewind, 75, "at least 100 of 1500 writes are done").await?;
+    logged(headwater, "stopped: written 100,").await?;
     admin
         .run_command(doc! { "configureFailPoint": "failCommand", "mode": "off" })
         .await?;
@@ -102,6 +119,7 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
         .run_command(doc! { "collMod": "orders", "validator": { "_id": { "$ne": 1200 } } })
         .await?;
     refused(headwater, &rewind, 5, "refused 1 of the writes").await?;
+    logged(headwater, "failed: written 1399, skipped 0, rejected 1").await?;
     shop.db
         .run_command(doc! { "collMod": "orders", "validator": {} })
         .await?;

@@ -9,6 +9,7 @@ enum ArchiveChunk {
     Bytes(Bytes),
     Failed(Refusal),
     End,
+    Last(Bytes, Result<(), RefusalKind>),
 }
 
 /// The writer's end of the pipe.
@@ -17,7 +18,7 @@ pub struct ArchiveWriter(mpsc::Sender<ArchiveChunk>);
 /// The reader's end of the pipe.
 pub struct ArchiveStream {
     pieces: mpsc::Receiver<ArchiveChunk>,
-    ended: bool,
+    outcome: Option<Result<(), RefusalKind>>,
 }
 
 /// The reader has closed the stream.
@@ -29,7 +30,7 @@ pub fn pipe(pieces: usize) -> (ArchiveWriter, ArchiveStream) {
     let (sender, receiver) = mpsc::channel(pieces.max(1));
     let stream = ArchiveStream {
         pieces: receiver,
-        ended: false,
+        outcome: None,
     };
     (ArchiveWriter(sender), stream)
 }
@@ -50,26 +51,43 @@ impl ArchiveWriter {
     pub async fn finish(self) -> Result<(), ReaderClosed> {
         self.0.send(ArchiveChunk::End).await.map_err(|_| ReaderClosed)
     }
+
+    /// Ends the stream with a piece that itself tells the reader the outcome of the work.
+    pub async fn finish_with(self, piece: Bytes, outcome: Result<(), RefusalKind>) -> Result<(), ReaderClosed> {
+        self.0
+            .send(ArchiveChunk::Last(piece, outcome))
+            .await
+            .map_err(|_| ReaderClosed)
+    }
 }
 
 impl ArchiveStream {
+    /// How the writer's work has ended; `None` while more may come.
+    pub fn outcome(&self) -> Option<Result<(), RefusalKind>> {
+        self.outcome
+    }
+
     /// The next piece; `None` only after the writer has finished. After an `Err` nothing more comes.
     pub async fn next(&mut self) -> Option<Result<Bytes, Refusal>> {
-        if self.ended {
+        if self.outcome.is_some() {
             return None;
         }
         match self.pieces.recv().await {
             Some(ArchiveChunk::Bytes(piece)) => Some(Ok(piece)),
+            Some(ArchiveChunk::Last(piece, outcome)) => {
+                self.outcome = Some(outcome);
+                Some(Ok(piece))
+            }
             Some(ArchiveChunk::End) => {
-                self.ended = true;
+                self.outcome = Some(Ok(()));
                 None
             }
             Some(ArchiveChunk::Failed(why)) => {
-                self.ended = true;
+                self.outcome = Some(Err(why.kind));
                 Some(Err(why))
             }
             None => {
-                self.ended = true;
+                self.outcome = Some(Err(RefusalKind::Internal));
                 let message = "the archive was interrupted before its end: start the restore again";
                 Some(Err(Refusal::new(RefusalKind::Internal, message)))
             }

@@ -12,7 +12,7 @@ use headwater_protocol::undo::UndoRequest;
 
 use crate::access::Authorized;
 use crate::archive::{Archive, streamed};
-use crate::audit::Details;
+use crate::audit::{Details, Entry};
 use crate::endpoint::{Answer, Content, Endpoint, Output, post};
 use crate::permissions::Permission::Restore;
 
@@ -40,16 +40,9 @@ impl Output for Lines {
         Content::Bytes(JSON_LINES)
     }
 
-    fn into_response(self) -> HttpResponse {
-        streamed(JSON_LINES, self.0)
+    fn into_response(self, entry: &mut Option<Entry>) -> HttpResponse {
+        streamed(JSON_LINES, self.0, entry.take())
     }
-}
-
-fn audit(request: &Authorized, about: String) {
-    request.add_to_audit(Details {
-        about: Some(about),
-        ..Details::default()
-    });
 }
 
 fn or_all(namespaces: &str) -> &str {
@@ -61,7 +54,10 @@ fn or_all(namespaces: &str) -> &str {
 }
 
 fn audit_read(request: &Authorized, namespaces: &str) {
-    audit(request, format!("began to read {}", or_all(namespaces)));
+    request.add_to_audit(Details {
+        about: Some(format!("read {}", or_all(namespaces))),
+        ..Details::default()
+    });
 }
 
 async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {
@@ -109,43 +105,29 @@ async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
 }
 
 async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
-    let action = if body.dry_run { "a dry run for" } else { "to rewind" };
-    audit(
-        &request,
-        format!("began {action} {} on {}", body.namespace, redact::hosts(&body.uri)),
-    );
-    Ok(Lines(
-        request
-            .api
-            .past
-            .rewind(&request.deployment()?, body, author(&request))
-            .await?,
-    ))
+    let action = if body.dry_run { "a dry run for" } else { "rewind of" };
+    let about = format!("{action} {} on {}", body.namespace, redact::hosts(&body.uri));
+    let (name, author) = (request.deployment()?, audit_run(&request, about));
+    Ok(Lines(request.api.past.rewind(&name, body, author).await?))
 }
 
 async fn undo(request: Authorized, body: UndoRequest) -> Answer<Lines> {
-    let action = if body.dry_run { "a dry run for" } else { "to undo" };
-    let namespaces = body.selection.namespaces.join(", ");
-    audit(
-        &request,
-        format!(
-            "began {action} changes in {} on {}",
-            or_all(&namespaces),
-            redact::hosts(&body.uri)
-        ),
-    );
-    Ok(Lines(
-        request
-            .api
-            .past
-            .undo(&request.deployment()?, body, author(&request))
-            .await?,
-    ))
+    let action = if body.dry_run { "a dry run for" } else { "undo of" };
+    let (namespaces, hosts) = (body.selection.namespaces.join(", "), redact::hosts(&body.uri));
+    let about = format!("{action} changes in {} on {hosts}", or_all(&namespaces));
+    let (name, author) = (request.deployment()?, audit_run(&request, about));
+    Ok(Lines(request.api.past.undo(&name, body, author).await?))
 }
 
-fn author(request: &Authorized) -> Author {
+fn audit_run(request: &Authorized, about: String) -> Author {
+    let details = Details {
+        about: Some(about),
+        ..Details::default()
+    };
+    request.add_to_audit(details.clone());
     Author {
         access: request.api.access.clone(),
         caller: request.caller.clone(),
+        outcome: details.run,
     }
 }

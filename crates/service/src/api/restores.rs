@@ -27,7 +27,9 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 /// The restore that the path names, if the key is for its deployment.
 async fn find_restore(request: &Authorized) -> Result<RestoreView, ApiError> {
     let view = request.api.restores.restore(request.number("id", "restore")?).await?;
-    request.require(view.plan.replica_set.deployment())?;
+    if !request.caller.covers(view.plan.replica_set.deployment()) {
+        return Err(ApiError::other_scope("that"));
+    }
     Ok(view)
 }
 
@@ -35,7 +37,7 @@ fn add_restore_to_audit(request: &Authorized, view: &RestoreView, about: String)
     request.add_to_audit(Details {
         deployment: Some(view.plan.replica_set.deployment().clone()),
         about: Some(about),
-        restore: None,
+        ..Details::default()
     });
 }
 
@@ -95,6 +97,6 @@ async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
 async fn restore_archive(request: Authorized) -> Answer<Archive> {
     let view = find_restore(&request).await?;
     let archive = request.api.restores.archive(view.id).await?;
-    add_restore_to_audit(&request, &view, format!("the archive of restore {} is sent", view.id));
+    add_restore_to_audit(&request, &view, format!("the archive of restore {}", view.id));
     Ok(Archive(archive))
 }

@@ -104,7 +104,7 @@ async fn rights(env: &TestEnvironment, shop: &Shop) -> Result<()> {
         assert_eq!(wire.find("shop", "orders", doc! { "_id": id }).await?.len(), 1);
     }
     let log = pick(&ask(headwater, "access log").await?, &["what", "outcome"]);
-    assert_eq!(log[0][1], "done: began to read shop.orders");
+    assert_eq!(log[0][1], "done: read shop.orders");
     assert_eq!([&log[0][0], &log[1][0], &log[2][0]], ["open", "open", "access create"]);
     fails(
         &mut wire,

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use headwater_host::shares::Shares;
 use headwater_host::spawn::spawn_isolated;
-use headwater_model::{limits, readable};
+use headwater_model::{limits, readable, redact};
 use headwater_protocol::admin::Behind;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{PastLine, ReadOptions};
 use headwater_restore::past::Lines;
 use headwater_restore::past::meter::Meter;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::reading::{Reading, Subject};
@@ -36,14 +37,14 @@ const LAST_LINES_WITHIN: Duration = Duration::from_secs(60);
 
 /// What the requests on one daemon have in common.
 pub struct PastReads {
-    places: Arc<Semaphore>,
+    places: Shares,
     recent: Arc<Recent>,
 }
 
 impl Default for PastReads {
     fn default() -> Self {
         PastReads {
-            places: Arc::new(Semaphore::new(limits::PAST_READS_MAX)),
+            places: Shares::new(limits::PAST_READS_OF_ALL_MAX, limits::PAST_READS_MAX),
             recent: Arc::default(),
         }
     }
@@ -67,10 +68,12 @@ where
             "--max-time must be between a second and {most}"
         )));
     }
-    let place = reads.places.clone().try_acquire_owned().map_err(|_| {
+    let deployment = subject.anchor().id.deployment();
+    let place = reads.places.try_take(deployment.as_str()).ok_or_else(|| {
         let message = format!(
-            "this daemon answers {} requests about the past already",
-            limits::PAST_READS_MAX
+            "this daemon answers too many requests about the past already: it allows {} for one deployment, and {} in all",
+            limits::PAST_READS_MAX,
+            limits::PAST_READS_OF_ALL_MAX
         );
         Refusal::new(RefusalKind::Unavailable, message)
     })?;
@@ -109,12 +112,16 @@ where
         };
         let answering = async {
             let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
-            append(
-                &mut rest,
-                &outcome.map_or_else(PastLine::Error, |()| PastLine::End(meter.read())),
-            );
-            writer.write(rest.into()).await?;
-            writer.finish().await
+            let kind = outcome.as_ref().copied().map_err(|refusal| refusal.kind);
+            let last = match outcome {
+                Ok(()) => PastLine::End(meter.read()),
+                Err(refusal) => PastLine::Error(Refusal {
+                    message: redact::text(&refusal.message),
+                    ..refusal
+                }),
+            };
+            append(&mut rest, &last);
+            writer.finish_with(rest.into(), kind).await
         };
         if timeout(allowed + LAST_LINES_WITHIN, answering).await != Ok(Ok(())) {
             tracing::info!("a request about the past is stopped, because its reader has gone");

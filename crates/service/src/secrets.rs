@@ -1,0 +1,56 @@
+//! Rejects a secret that a user has put into the wrong field. Errors and logs are redacted too, but that cannot help once a
+//! value is stored as a name or a comment, or quoted in pieces.
+
+use actix_web::{HttpRequest, web};
+use headwater_model::redact;
+use headwater_protocol::agent::Refusal;
+use serde_json::Value;
+
+/// Fields for connection strings, and fields for values of the user's documents, which may be anything.
+const EXEMPT: [&str; 7] = [
+    "/uri",
+    "/to/uri",
+    "/filter",
+    "/filter_before",
+    "/filter_after",
+    "/id",
+    "/ids",
+];
+
+/// Checks the path and the query.
+pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), Refusal> {
+    // The URL is read as the name of one parameter, in order to decode it.
+    let url = http
+        .uri()
+        .to_string()
+        .replace('+', "%2B")
+        .replace('=', "%3D")
+        .replace('&', "%26");
+    match web::Query::<Vec<(String, String)>>::from_query(&url) {
+        Ok(decoded) if decoded.iter().any(|(url, _)| redact::has_secret(url)) => Err(misplaced("the URL")),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a JSON value that is at `path` in a body.
+pub(crate) fn reject_in_json(value: &Value, path: &str) -> Result<(), Refusal> {
+    let is_exempt = EXEMPT.contains(&path.trim_start_matches("/selection")) || path.starts_with("/to/cluster/");
+    match value {
+        Value::String(text) if !is_exempt && redact::has_secret(text) => Err(misplaced(&format!("body{path}"))),
+        Value::Array(items) => items.iter().try_for_each(|item| reject_in_json(item, path)),
+        Value::Object(fields) => fields
+            .iter()
+            .try_for_each(|(name, field)| match redact::has_secret(name) {
+                true => Err(misplaced("the name of a field")),
+                // Long names are truncated, or each field below one would copy it.
+                false => reject_in_json(field, &format!("{path:.100}/{name:.100}")),
+            }),
+        _ => Ok(()),
+    }
+}
+
+fn misplaced(place: &str) -> Refusal {
+    Refusal::invalid(format!(
+        "{place} has an API key or a connection string with a password, but is not meant for secrets; check where that value belongs"
+    ))
+}
