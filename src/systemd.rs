@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -101,7 +102,12 @@ fn send(message: &str) -> io::Result<()> {
         Some(name) => unix::SocketAddr::from_abstract_name(name)?,
         None => unix::SocketAddr::from_pathname(&name)?,
     };
-    let socket = UnixDatagram::unbound()?;
+    // The socket is kept, so that a process which can open no more files still reports that.
+    static SOCKET: OnceLock<UnixDatagram> = OnceLock::new();
+    let socket = match SOCKET.get() {
+        Some(socket) => socket,
+        None => UnixDatagram::unbound().map(|socket| SOCKET.get_or_init(|| socket))?,
+    };
     socket.set_nonblocking(true)?;
     socket.send_to_addr(message.as_bytes(), &address).map(drop)
 }

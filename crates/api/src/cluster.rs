@@ -37,6 +37,8 @@ impl Cluster {
     pub fn cluster(&self) -> ClusterView {
         let state = self.ctx.control.state();
         let (voters, leader) = (self.ctx.control.voters(), self.ctx.control.leader());
+        // A former leader that restarts alone resumes its term, but leads nobody.
+        let leader = leader.filter(|_| self.member.is_registered() || !self.lacks_majority());
         let (looks, programs, said) = (
             self.peers.health(),
             self.peers.programs(),

@@ -1,12 +1,11 @@
 //! Daemon and agent speak systemd's protocol. `cargo xtask check-package boot` runs them under a real systemd.
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use anyhow::{Result, ensure};
 use headwater_tests::{Process, TestEnvironment, until};
+use rlimit::Resource;
 
 async fn receive(socket: &UnixDatagram, wanted: &str) -> Result<()> {
     socket.set_nonblocking(true)?;
@@ -60,24 +59,25 @@ async fn readiness_liveness_and_the_stop_are_reported() -> Result<()> {
 async fn the_watchdog_is_not_fed_while_the_service_takes_no_request() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let name = env.path().join("notify").display().to_string();
+    env.expect_error("Too many open files");
     let socket = UnixDatagram::bind(&name)?;
     let mut headwater = env.headwater()?.with_env("NOTIFY_SOCKET", &name);
     headwater.start_daemon().await?;
     receive(&socket, "WATCHDOG=1").await?;
-    // More connections than the service accepts, each with a request whose answer leaves it open.
-    rlimit::increase_nofile_limit(4096)?;
-    let mut held = Vec::new();
-    for _ in 0..1100 {
-        let mut connection = TcpStream::connect(("127.0.0.1", headwater.port()))?;
-        connection.write_all(b"GET /readyz HTTP/1.1\r\nhost: test\r\n\r\n")?;
-        held.push(connection);
-    }
+    // Once its start has written all files, the daemon may open no more, and so makes and accepts no connection.
+    let store = format!("file:{}/store", headwater.node_folder().display());
+    let drill = ["cluster", "recover", "--dry-run", "--store", &store];
+    until("a catalog", || async { Ok(headwater.json(&drill).await.ok()) }).await?;
+    while socket.recv(&mut [0; 1024]).is_ok() {}
+    receive(&socket, "WATCHDOG=1").await?;
+    let (daemon, (_, most)) = (headwater.daemon()?.id().try_into()?, Resource::NOFILE.get()?);
+    rlimit::prlimit(daemon, Resource::NOFILE, Some((0, most)), None)?;
     let message = until("the status to say so", || async {
         let mut message = [0; 1024];
         let length = socket.recv(&mut message).unwrap_or(0);
         Ok(Some(str::from_utf8(&message[..length])?.to_owned()).filter(|text| text.contains("STATUS=not live")))
     });
     ensure!(!message.await?.contains("WATCHDOG"));
-    drop(held);
+    rlimit::prlimit(daemon, Resource::NOFILE, Some((most, most)), None)?;
     receive(&socket, "WATCHDOG=1").await
 }

@@ -100,7 +100,7 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
         "address of the source",
     )
     .await?;
-    logged(headwater, "failed with status 409: rewind of shop.orders").await?;
+    logged(headwater, "failed with status 409: a dry run for shop.orders").await?;
     let rewind = format!("{command} {}", shop.source.uri());
     let admin = shop.source.client().database("admin");
 
