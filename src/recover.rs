@@ -85,6 +85,7 @@ impl Recovery {
             &kv,
             &self.opened.objects,
             &apart,
+            &self.keyring,
             plan,
             &advertised(settings),
         )

@@ -110,6 +110,12 @@ async fn a_sharded_cluster_returns_from_its_locked_copy_after_the_first_site_is_
     );
     ends(&stray, &daemon, 1, "is a second copy").await?;
     let mut second = recovered(encrypting(&env).await?, &copy).await?;
+    let catalogs = objects.list("catalog/00000001-").await?;
+    let of_recovery = objects.get(&catalogs.first().context("no catalog")?.key).await?;
+    ensure!(
+        !String::from_utf8_lossy(&of_recovery).contains("mongodb://"),
+        "the recovery left its catalog unsealed"
+    );
     second.start_agent().await?;
     let after = bank.add(120..160).await?;
     succeeds(&second, "snapshot take bank --wait").await?;

@@ -14,12 +14,14 @@ use headwater_store::catalog::{self, CatalogName};
 use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::repository::prefix;
+use headwater_store::sealed::Keyring;
 use headwater_store::{ownership, release};
 
 use super::plan::RecoveryPlan;
 use crate::base::encryption::Location;
 use crate::base::needs::needs;
 use crate::base::submit::submit;
+use crate::catalog::format::StoredCatalog;
 use crate::join::FIRST;
 
 /// The cluster that was begun.
@@ -61,6 +63,7 @@ pub async fn begin(
     kv: &Arc<dyn Kv>,
     objects: &Arc<dyn Objects>,
     apart: &[Arc<dyn Objects>],
+    keyring: &Keyring,
     plan: &RecoveryPlan,
     address: &str,
 ) -> Result<RecoveredCluster, RecoveryError> {
@@ -81,7 +84,7 @@ pub async fn begin(
     let control = Control::start(host, kv.clone(), FIRST, settings).await?;
     let begun = import_catalog(&control, &identity.cluster, plan, address).await;
     let taken = match begun {
-        Ok(()) => take_over_store(&control, objects, apart, &identity.cluster).await,
+        Ok(()) => take_over_store(host, &control, objects, apart, keyring, &identity.cluster).await,
         Err(error) => Err(error),
     };
     control.shutdown().await;
@@ -145,13 +148,16 @@ fn name(piece: &CatalogEntry) -> String {
 }
 
 async fn take_over_store(
+    host: &Host,
     control: &Control,
     objects: &Arc<dyn Objects>,
     apart: &[Arc<dyn Objects>],
+    keyring: &Keyring,
     cluster: &str,
 ) -> Result<(), RecoveryError> {
     let index = control.figures().applied;
     let state = control.state();
+    let sealed = StoredCatalog::seal(&Catalog::of(&state), keyring, host.entropy.as_ref()).await?;
     ownership::take_over(objects.as_ref(), cluster).await?;
     for other in apart {
         ownership::take_over(other.as_ref(), cluster).await?;
@@ -165,6 +171,6 @@ async fn take_over_store(
         recoveries: state.recoveries,
         index,
     };
-    catalog::write(objects.as_ref(), name, &Catalog::of(&state)).await?;
+    catalog::write(objects.as_ref(), name, &sealed).await?;
     Ok(())
 }
