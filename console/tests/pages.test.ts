@@ -28,7 +28,10 @@ async function downloaded(user: User, button: string) {
 asAdmin("the stores show how far a second copy reaches", async (user) => {
   await user.open("stores");
   await user.sees("Second copy vault");
-  await user.page.getByRole("row", { name: /shop\/rs0/ }).locator("time").waitFor();
+  await user.page
+    .getByRole("row", { name: /shop\/rs0/ })
+    .locator("time")
+    .waitFor();
 });
 
 asAdmin("an hour without input signs out", async (user) => {
