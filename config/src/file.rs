@@ -158,7 +158,8 @@ impl<'de> Visitor<'de> for Section<'_> {
                         .map(|found| written(found.value.0, found.referenced.line())),
                     // JSON is YAML, so the list becomes a text like that of its variable.
                     false if path == STORE_COPIES.path => entries
-                        .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()?
+                        .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()
+                        .map_err(|fault| serde::de::Error::custom(format!("{path} takes a list of copies: {fault}")))?
                         .map(|found| written(serde_json::json!(found.value).to_string(), found.referenced.line())),
                     false => entries
                         .next_value::<Option<Spanned<String>>>()?
