@@ -21,7 +21,8 @@ fn rules_and_dashboard_follow_the_list_of_metrics() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_has_the_listed_metrics_and_measures_steps_and_requests() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut headwater = with_master_keys(&env)?;
+    let copies = format!("[{{name: vault, uri: 'file:{}'}}]", env.new_folder("vault")?.display());
+    let mut headwater = with_master_keys(&env)?.with_env("HEADWATER_STORE_COPIES", &copies);
     let _source = back_up(&env, &mut headwater).await?;
     headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
     // Instants exist only after what they are about, such as a restore verification.
