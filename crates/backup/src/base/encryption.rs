@@ -6,6 +6,7 @@ use std::time::Duration;
 use headwater_cluster::State;
 use headwater_model::{DeploymentName, ReplicaSetId, WrappedKey};
 use headwater_store::objects::{Objects, StoreError};
+use headwater_store::repository::Repository;
 use headwater_store::sealed::{DataKey, SealedObjects, record};
 use tokio::time::timeout;
 
@@ -60,6 +61,20 @@ impl Location {
             record::replace(store.as_ref(), directory, wrapped).await?;
         }
         Ok(sealed(ctx, store.clone(), key))
+    }
+
+    /// Its repository in a store, from the node's cache of readers. `copy` names the store unless it is the first one.
+    pub async fn reader_in(
+        self,
+        ctx: &NodeContext,
+        store: &Arc<dyn Objects>,
+        copy: Option<String>,
+    ) -> Result<Repository, StoreError> {
+        let objects = self.objects_in(ctx, store, Purpose::Read).await?;
+        let key = (copy, self.id.clone(), self.key.map(|wrapped| wrapped.key));
+        Ok(ctx.readers.get_or(&ctx.host, key, || {
+            Repository::open_to_read(objects, &ctx.host, &self.id)
+        }))
     }
 }
 

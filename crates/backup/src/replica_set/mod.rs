@@ -111,11 +111,7 @@ impl ReplicaSetContext {
     /// Opens the repository for reading, as it is now, whichever node owns it.
     pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
         let location = Location::of(&ctx.control.state(), &id)?;
-        let objects = location.objects_in(&ctx, &ctx.objects, Purpose::Read).await?;
-        let key = (None, location.id.clone(), location.key.map(|wrapped| wrapped.key));
-        let repository = ctx.readers.get_or(&ctx.host, key, || {
-            Repository::open_to_read(objects, &ctx.host, &location.id)
-        });
+        let repository = location.reader_in(&ctx, &ctx.objects, None).await?;
         Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, None)))
     }
 

@@ -8,7 +8,7 @@ use headwater_model::{BlockId, Incarnation};
 use headwater_store::objects::StoreError;
 use headwater_store::repository::Repository;
 
-use crate::base::encryption::{Location, Purpose};
+use crate::base::encryption::Location;
 use crate::replica_set::ReplicaSetContext;
 
 /// How long a copy may take to show that it answers. The damage is not recorded meanwhile.
@@ -24,15 +24,7 @@ async fn copies(set: &ReplicaSetContext) -> Vec<Repository> {
                 copy.objects(&ctx.host).await?,
             );
             headwater_store::ownership::owner(store.as_ref()).await?;
-            let objects = location.objects_in(ctx, &store, Purpose::Read).await?;
-            let key = (
-                Some(copy.name.clone()),
-                location.id.clone(),
-                location.key.map(|wrapped| wrapped.key),
-            );
-            Ok(ctx.readers.get_or(&ctx.host, key, || {
-                Repository::open_to_read(objects, &ctx.host, &location.id)
-            }))
+            location.reader_in(ctx, &store, Some(copy.name.clone())).await
         };
         let opened = tokio::time::timeout(ANSWERS_WITHIN, opened).await;
         match opened.unwrap_or_else(|elapsed| Err(StoreError::unavailable(&copy.name, elapsed))) {
