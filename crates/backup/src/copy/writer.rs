@@ -179,7 +179,10 @@ impl Writer {
             self.catalog.contents.admit(group);
         }
         for (set, transfer) in transfers {
-            self.settle(&first, &set, transfer, began_ms);
+            match transfer {
+                Ok((oplogs, transfer)) => self.settle(&first, &set, &oplogs, transfer, began_ms),
+                Err(error) => self.postpone(&set, &error),
+            }
         }
         self.end_removed(&first);
         self.catalog.publish(&self.ctx, &first).await?;
@@ -224,9 +227,7 @@ impl Writer {
             }
             match self.follow(first, directory).await {
                 Ok(()) => due.extend(sets),
-                Err(error) => sets
-                    .iter()
-                    .for_each(|set| self.settle(first, set, Err(error.clone()), 0)),
+                Err(error) => sets.iter().for_each(|set| self.postpone(set, &error)),
             }
         }
         Ok(due)
@@ -288,29 +289,22 @@ impl Writer {
         Ok((oplogs, transfer))
     }
 
+    /// Records why a replica set got no transfer, and when to try again.
+    fn postpone(&mut self, set: &ReplicaSetId, error: &StoreError) {
+        let progress = self.sets.entry(set.clone()).or_default();
+        progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
+        progress.oplog_fault = Some(error.to_string());
+        // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
+        if matches!(error, StoreError::Full(_)) {
+            progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), self.ctx.now_ms());
+            progress.copy_failed = true;
+            self.arrived.retain(|group| !group.members.contains_key(set));
+        }
+    }
+
     /// Applies the retention to a replica set after a transfer that began at `began_ms`, and works out how far it reaches.
-    fn settle(
-        &mut self,
-        first: &Contents,
-        set: &ReplicaSetId,
-        transfer: Result<(Oplogs, Transfer), StoreError>,
-        began_ms: i64,
-    ) {
+    fn settle(&mut self, first: &Contents, set: &ReplicaSetId, oplogs: &Oplogs, transfer: Transfer, began_ms: i64) {
         let (contents, progress) = (&mut self.catalog.contents, self.sets.entry(set.clone()).or_default());
-        let (oplogs, transfer) = match transfer {
-            Ok(transferred) => transferred,
-            Err(error) => {
-                progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
-                progress.oplog_fault = Some(error.to_string());
-                // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
-                if matches!(error, StoreError::Full(_)) {
-                    progress.expire(contents, set, &BTreeMap::new(), self.ctx.now_ms());
-                    progress.copy_failed = true;
-                    self.arrived.retain(|group| !group.members.contains_key(set));
-                }
-                return;
-            }
-        };
         progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
         progress.oplog_fault = match &transfer {
             Transfer::Interrupted(why) => Some(why.clone()),
