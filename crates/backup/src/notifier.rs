@@ -373,6 +373,9 @@ mod tests {
             (progress.next_try.unwrap() - now).as_secs()
         });
         assert_eq!(pauses.collect::<Vec<_>>(), [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+        let mut fresh = Progress::default();
+        fresh.record(other, Err(busy), now);
+        assert_eq!(fresh.next_try, Some(after(1)));
     }
 
     #[test]

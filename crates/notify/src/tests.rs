@@ -58,8 +58,8 @@ pub fn test() -> AlertView {
     }
 }
 
-/// Creates the only channel of these settings, given as names and values.
-fn channel(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Arc<dyn Channel> {
+/// Creates the channels of these settings, given as names and values.
+fn channels_of(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Vec<Arc<dyn Channel>> {
     let lines = values.iter().map(|(name, value)| format!("  {name}: '{value}'\n"));
     let text = format!("alerts:\n{}", lines.collect::<String>());
     let sources = Sources {
@@ -68,9 +68,16 @@ fn channel(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Arc<dyn Channel> {
         file: Some(("f", &text)),
     };
     let settings = Settings::resolve(&sources).unwrap();
-    let mut channels = channels(&settings.channels, ca_pem, "backup1", &Host::real().unwrap()).unwrap();
-    assert_eq!(channels.all.len(), 1, "{channels:?}");
-    channels.all.remove(0)
+    channels(&settings.channels, ca_pem, "backup1", &Host::real().unwrap())
+        .unwrap()
+        .all
+}
+
+/// Creates the only channel of these settings.
+fn channel(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Arc<dyn Channel> {
+    let mut all = channels_of(values, ca_pem);
+    assert_eq!(all.len(), 1, "{values:?}");
+    all.remove(0)
 }
 
 #[tokio::test]
@@ -138,7 +145,12 @@ async fn a_refusal_names_its_cure_and_no_secrets() {
 async fn mailed(scheme: &str, server: &MailServer, to: &str, password: &str, ca_pem: &[u8]) -> Result<(), NotifyError> {
     let smtp = format!("{scheme}://{MAIL_USER}:{password}@{}", server.address());
     let settings = [("email", to), ("emailFrom", "backup@example.com"), ("smtp", &smtp)];
-    channel(&settings, Some(ca_pem)).send(&begin()).await
+    let all = channels_of(&settings, Some(ca_pem));
+    assert_eq!(all.len(), to.split(',').count());
+    for channel in all {
+        channel.send(&begin()).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -159,10 +171,11 @@ async fn a_mail_server_takes_mail_with_and_without_tls() {
         ("smtps", MailTls::Implicit(tls()), true),
     ] {
         let server = MailServer::start(spoken).await.unwrap();
-        let to = "a@example.com";
+        let to = "a@example.com,b@example.com";
         assert_eq!(mailed(scheme, &server, to, SECRET, &trusted).await, Ok(()));
+        let recipients = Vec::from_iter(server.mails().into_iter().map(|mail| mail.to));
+        assert_eq!(recipients, [["a@example.com"], ["b@example.com"]]);
         let mail = server.mails().remove(0);
-        assert_eq!(mail.to, [to]);
         assert_eq!(mail.is_encrypted, is_encrypted);
         assert!(
             mail.text.contains("Subject: Headwater alert: shop/rs0"),
@@ -188,6 +201,6 @@ async fn a_mail_server_takes_mail_with_and_without_tls() {
                 "{refused}"
             );
         }
-        assert_eq!(server.mails().len(), 1);
+        assert_eq!(server.mails().len(), 2);
     }
 }
