@@ -128,11 +128,13 @@ pub(crate) async fn call(
 /// Reads JSON.
 pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
     let bytes = read(payload, declared(req), JSON_MAX_BYTES).await?;
-    // Agents relay what their sources say, which must never stop a backup.
-    if !req.path().starts_with("/agent/")
-        && let Ok(value) = serde_json::from_slice(&bytes)
-    {
-        secrets::reject_in_json(&value, "")?;
+    if let Ok(mut value) = serde_json::from_slice(&bytes) {
+        // Agents relay what their sources say, which must never stop a backup.
+        if !req.path().starts_with("/agent/") {
+            secrets::reject_in_json(&value, "")?;
+        } else if secrets::remove_from_json(&mut value) > 0 {
+            return serde_json::from_value(value).map_err(|e| ApiError::malformed(&e));
+        }
     }
     serde_json::from_slice(&bytes).map_err(|e| ApiError::malformed(&e))
 }

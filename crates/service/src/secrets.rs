@@ -49,6 +49,19 @@ pub(crate) fn reject_in_json(value: &Value, path: &str) -> Result<(), Refusal> {
     }
 }
 
+/// Redacts the strings of a body that must not be rejected. Returns how many had a secret.
+pub(crate) fn remove_from_json(value: &mut Value) -> usize {
+    match value {
+        Value::String(text) if redact::has_secret(text) => {
+            *text = redact::text(text);
+            1
+        }
+        Value::Array(items) => items.iter_mut().map(remove_from_json).sum(),
+        Value::Object(fields) => fields.values_mut().map(remove_from_json).sum(),
+        _ => 0,
+    }
+}
+
 fn misplaced(place: &str) -> Refusal {
     Refusal::invalid(format!(
         "{place} has an API key or a connection string with a password, but is not meant for secrets; check where that value belongs"

@@ -2,6 +2,7 @@
 //! callers, and the way back from the loss of daemons.
 
 mod actors;
+mod agent_routes;
 mod callers;
 mod doctor;
 mod every_route;
