@@ -33,7 +33,7 @@ pub fn start(format: LogFormat, quiet: bool) {
     };
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| recent_log::Tee)
+        .with_writer(recent_log::Tee::default())
         .with_ansi(colours());
     let started = match format {
         LogFormat::Text => log.try_init(),

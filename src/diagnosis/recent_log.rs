@@ -1,30 +1,65 @@
 //! Keeps the most recent lines of the log in memory, since a daemon cannot read them back from journald or Kubernetes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 
 use headwater_model::limits::{SUPPORT_LOG_LINE_MAX_BYTES, SUPPORT_LOG_LINES};
 use parking_lot::Mutex;
+use tracing::Metadata;
+use tracing_subscriber::fmt::MakeWriter;
 
-static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+static RECENT: Mutex<Recent> = Mutex::new(Recent::EMPTY);
+
+/// Numbered lines, by the statement that logged them. A caller that provokes one message again and again displaces no other.
+struct Recent {
+    logged: usize,
+    lines: BTreeMap<&'static str, VecDeque<(usize, String)>>,
+}
+
+impl Recent {
+    const EMPTY: Recent = Recent {
+        logged: 0,
+        lines: BTreeMap::new(),
+    };
+
+    fn keep(&mut self, statement: &'static str, line: String) {
+        self.logged += 1;
+        self.lines.entry(statement).or_default().push_back((self.logged, line));
+        if self.logged > SUPPORT_LOG_LINES
+            && let Some(most) = self.lines.values_mut().max_by_key(|lines| lines.len())
+        {
+            most.pop_front();
+        }
+    }
+
+    fn in_order(&self) -> BTreeMap<usize, String> {
+        self.lines.values().flatten().cloned().collect()
+    }
+}
 
 /// Hexadecimal digits of the secret in an API key, a cluster key and a master key.
 const KEY_DIGITS: usize = 64;
 
 /// Writes to standard error without secrets, and keeps a copy. The log writes each event with one call.
-pub struct Tee;
+#[derive(Default)]
+pub struct Tee(&'static str);
+
+impl MakeWriter<'_> for Tee {
+    type Writer = Tee;
+
+    fn make_writer(&self) -> Tee {
+        Tee::default()
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Tee {
+        Tee(event.name())
+    }
+}
 
 impl Write for Tee {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = headwater_model::redact::text(&String::from_utf8_lossy(event));
-        let line = shortened(text.trim_end());
-        {
-            let mut recent = RECENT.lock();
-            if recent.len() == SUPPORT_LOG_LINES {
-                recent.pop_front();
-            }
-            recent.push_back(line);
-        }
+        RECENT.lock().keep(self.0, shortened(text.trim_end()));
         io::stderr().write_all(text.as_bytes()).map(|()| event.len())
     }
 
@@ -35,8 +70,8 @@ impl Write for Tee {
 
 /// The kept lines without secrets, the oldest first.
 pub fn lines() -> Vec<String> {
-    let recent = RECENT.lock().clone();
-    recent.iter().map(|line| redacted(line)).collect()
+    let recent = RECENT.lock().in_order();
+    recent.values().map(|line| redacted(line)).collect()
 }
 
 /// Truncates a long line at a space: half of a secret would not be recognised as one.
@@ -66,4 +101,22 @@ pub fn redacted(line: &str) -> String {
         }
     });
     runs.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_one_message_displaces_no_other() {
+        let mut recent = Recent::EMPTY;
+        recent.keep("rare", "the store failed".to_owned());
+        (0..2 * SUPPORT_LOG_LINES).for_each(|n| recent.keep("denied", n.to_string()));
+        let lines = Vec::from_iter(recent.in_order().into_values());
+        assert_eq!(lines.len(), SUPPORT_LOG_LINES);
+        assert_eq!(
+            lines[..2],
+            ["the store failed".to_owned(), (SUPPORT_LOG_LINES + 1).to_string()]
+        );
+    }
 }

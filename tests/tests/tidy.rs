@@ -24,7 +24,7 @@ const CRATES: [(&str, &[&str]); 26] = [
     (
         "restore",
         &[
-            "model", "dbpath", "head", "mongo", "oplog", "protocol", "query", "store",
+            "model", "dbpath", "head", "host", "mongo", "oplog", "protocol", "query", "store",
         ],
     ),
     ("cluster", &["model", "host"]),

@@ -1,8 +1,8 @@
 //! Alerts: begin, notification, acknowledgement and end.
 
-use headwater_model::limits;
+use headwater_model::{eviction, limits};
 
-use crate::records::alerts::Alert;
+use crate::records::alerts::{Alert, deployment_of_subject};
 use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
@@ -33,13 +33,15 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &str, subject: &str, text
             .drain(..alert.earlier.len().saturating_sub(limits::ALERT_EPISODES_KEPT));
     }
     state.alerts.insert(id.to_owned(), alert);
-    // The alert that ended longest ago is removed first; open alerts never are.
+    // The alert that ended longest ago is removed first, from level 3 on of the deployment with the most. Open ones never are.
     while state.alerts.len() > limits::ALERTS_KEPT {
-        let ended = state
-            .alerts
-            .iter()
-            .filter_map(|(id, alert)| Some((alert.ended_ms?, id.clone())));
-        let Some((_, oldest)) = ended.min() else { break };
+        let ended = state.alerts.iter().filter_map(|(id, alert)| {
+            let owner = (state.level >= Level::THIRD).then(|| deployment_of_subject(&alert.subject));
+            Some((owner, (alert.ended_ms?, id.clone())))
+        });
+        let Some((_, oldest)) = eviction::victim(ended) else {
+            break;
+        };
         state.alerts.remove(&oldest);
     }
     Ok(Response::Done)

@@ -206,24 +206,30 @@ pub(crate) fn fail_all_of(state: &mut State, name: &DeploymentName) {
 
 /// Deletes the cursors of restores that failed long ago: when resumed, they begin from the start.
 fn forget_old_cursors(state: &mut State) {
-    let has_cursor = |restore: &&mut Restore| restore.state == RestoreState::Failed && !restore.cursor_json.is_empty();
-    let failed = state.restores.values_mut().rev().filter(has_cursor);
-    for restore in failed.skip(limits::RESTORES_RESUMABLE) {
-        restore.cursor_json.clear();
+    let has_cursor = |restore: &Restore| restore.state == RestoreState::Failed && !restore.cursor_json.is_empty();
+    for _ in limits::RESTORES_RESUMABLE..state.restores.values().filter(|restore| has_cursor(restore)).count() {
+        if let Some(restore) = displaced(state, has_cursor).and_then(|id| state.restores.get_mut(&id)) {
+            restore.cursor_json.clear();
+        }
     }
 }
 
 fn forget_oldest(state: &mut State) {
     for _ in limits::RESTORES_KEPT..state.restores.len() {
-        let ended = state
-            .restores
-            .iter()
-            .filter(|(_, restore)| restore.state != RestoreState::Running);
-        let oldest = match state.level >= Level::THIRD {
-            true => eviction::victim(ended.map(|(id, restore)| (restore.replica_set.deployment(), *id))),
-            false => ended.map(|(id, _)| *id).min(),
+        let Some(id) = displaced(state, |restore| restore.state != RestoreState::Running) else {
+            return;
         };
-        let Some(id) = oldest else { return };
         state.restores.remove(&id);
     }
+}
+
+/// The oldest of some restores; from level 3 on, of the deployment that has the most.
+fn displaced(state: &State, is_among: impl Fn(&Restore) -> bool) -> Option<u64> {
+    let among = state.restores.iter().filter(|(_, restore)| is_among(restore));
+    eviction::victim(among.map(|(id, restore)| {
+        (
+            (state.level >= Level::THIRD).then(|| restore.replica_set.deployment()),
+            *id,
+        )
+    }))
 }

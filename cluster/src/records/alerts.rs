@@ -36,6 +36,11 @@ pub struct Alert {
     pub earlier: Vec<Alert>,
 }
 
+/// The part of a subject that names its deployment, if it has one.
+pub fn deployment_of_subject(subject: &str) -> &str {
+    subject.split([':', '/']).next().unwrap_or_default()
+}
+
 impl Alert {
     /// A new alert, about which no channel was notified yet.
     pub fn begun(kind: &str, subject: &str, text: &str, begun_ms: i64) -> Self {

@@ -21,5 +21,6 @@ mod replica_sets;
 mod restores;
 mod retention;
 mod samples;
+mod shares;
 mod snapshots;
 mod trash;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
 use headwater_backup::base::submit::submit;
+use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Key};
 use headwater_model::{DeploymentName, KeyName, KeyRole};
@@ -36,11 +37,6 @@ impl Principal {
         let deployment = deployment_of_subject(subject);
         self.scope.is_empty() || DeploymentName::new(deployment).is_ok_and(|name| self.scope.contains(&name))
     }
-}
-
-/// The part of a subject that names its deployment, if it has one.
-pub(crate) fn deployment_of_subject(subject: &str) -> &str {
-    subject.split([':', '/']).next().unwrap_or_default()
 }
 
 /// API keys, and the audit log.

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::times::rfc3339;
 use headwater_model::{BackupState, Ts};
@@ -11,7 +12,6 @@ use headwater_protocol::agent::Refusal;
 use headwater_protocol::integrity::AlertView;
 use headwater_protocol::lists::{DeploymentSummary, Overview, Page};
 
-use crate::access::deployment_of_subject;
 use crate::status::StatusViews;
 
 impl StatusViews {

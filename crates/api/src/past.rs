@@ -115,10 +115,10 @@ impl Past {
         };
         let subject = self.subject_until(name, &request.options, newer).await?;
         let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
-        let options = request.options.clone();
+        let (name, options) = (name.clone(), request.options.clone());
         answer(&self.past_reads, subject, &options, |reading, out| async move {
             if let Some(uri) = source {
-                let live = LiveDatabase::connect(&uri, is_cluster, "backup").await?;
+                let live = LiveDatabase::connect(&name, &uri, is_cluster, "backup").await?;
                 let from = reading.open(&request.from, &names).await?;
                 return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
             }

@@ -55,7 +55,7 @@ impl Past {
         reading: &Reading,
         out: &Lines,
     ) -> Result<(), Refusal> {
-        let live = LiveDatabase::connect(&request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
         let uuid = live.uuid(&namespace).await?;
         let reading = reading.of(self
             .caught_up(name, &request.options, live.last_write(&namespace).await?)

@@ -76,7 +76,7 @@ impl Past {
         reading: &Reading,
         out: &Lines,
     ) -> Result<(), Refusal> {
-        let live = LiveDatabase::connect(&request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
         // The plan will have all writes of these runs.
         let ended: BTreeSet<RunId> = self
             .runs(name)

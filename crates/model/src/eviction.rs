@@ -4,12 +4,23 @@ use std::collections::BTreeMap;
 
 /// The least item of the owner that has the most items. A caller that floods the list thus displaces its own.
 pub fn victim<Owner: Ord, Item: Ord>(items: impl IntoIterator<Item = (Owner, Item)>) -> Option<Item> {
-    let mut owned: BTreeMap<Owner, Vec<Item>> = BTreeMap::new();
-    for (owner, item) in items {
-        owned.entry(owner).or_default().push(item);
+    victim_by_size(items.into_iter().map(|(owner, item)| (owner, item, 1)))
+}
+
+/// The same for items of different sizes: the owner with the greatest sum loses.
+pub fn victim_by_size<Owner: Ord, Item: Ord>(items: impl IntoIterator<Item = (Owner, Item, usize)>) -> Option<Item> {
+    let mut owned: BTreeMap<Owner, (usize, Vec<Item>)> = BTreeMap::new();
+    for (owner, item, size) in items {
+        let (sum, items) = owned.entry(owner).or_default();
+        *sum += size;
+        items.push(item);
     }
-    let most = owned.values().map(Vec::len).max()?;
-    owned.into_values().filter(|items| items.len() == most).flatten().min()
+    let most = owned.values().map(|(sum, _)| *sum).max()?;
+    owned
+        .into_values()
+        .filter(|(sum, _)| *sum == most)
+        .flat_map(|(_, items)| items)
+        .min()
 }
 
 #[cfg(test)]
@@ -20,5 +31,6 @@ mod tests {
     fn the_largest_owner_loses_its_oldest_and_a_tie_goes_by_age() {
         assert_eq!(victim([('a', 1), ('b', 3), ('b', 2)]), Some(2));
         assert_eq!(victim([('a', 2), ('b', 1), ('c', 3)]), Some(1));
+        assert_eq!(victim_by_size([('a', 1, 2), ('a', 2, 2), ('b', 3, 5)]), Some(3));
     }
 }

@@ -93,6 +93,8 @@ pub const CONNECTIONS_MAX: usize = 1024;
 pub const CONNECTIONS_KEPT: usize = CONNECTIONS_MAX - 32;
 /// Threads that read the certificate files of targets at once. A mount that hangs keeps them, so they are an eighth of the pool.
 pub const CERTIFICATE_READS_MAX: usize = 64;
+/// Those of one deployment. A read takes a millisecond unless it hangs, so it needs few.
+pub const CERTIFICATE_READS_PER_DEPLOYMENT: usize = 4;
 /// How long a request waits for such a file: half of the time that a plan may take.
 pub const CERTIFICATE_READ_SECONDS: u64 = 30;
 /// The most BSON that one frame may decompress to; protects against compression bombs.
@@ -358,6 +360,9 @@ const _: () = assert!(
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Those of one deployment, which leaves a quarter to the others.
 pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
+/// The temporary files of one deployment may be so many times as large as the space that stays free. That leaves a quarter of
+/// the available space to the others, and to the daemon's own state.
+pub const SCRATCH_PER_FREE_BYTE: u64 = 3;
 /// Restores that are kept in the control state, running ones included.
 pub const RESTORES_KEPT: usize = 500;
 /// How long `latest` and a hold wait for the backup to reach the source. An idle agent polls every two seconds at the least.

@@ -14,6 +14,7 @@ use crate::base::error::not_found;
 use crate::base::metrics::TimedObjects;
 use crate::base::outlines::Outlines;
 use crate::base::readers::Readers;
+use crate::base::scratch_space::ScratchSpace;
 use crate::base::settings::Tuning;
 
 /// The parts of a node that every replica set needs.
@@ -37,6 +38,8 @@ pub struct NodeContext {
     pub eras: Eras,
     /// The repositories of other owners that were read lately.
     pub readers: Readers,
+    /// The temporary files that each deployment has.
+    pub scratch_space: ScratchSpace,
 }
 
 impl NodeContext {
@@ -54,6 +57,7 @@ impl NodeContext {
             outlines: Outlines::default(),
             eras: Eras::default(),
             readers: Readers::default(),
+            scratch_space: ScratchSpace::default(),
         }
     }
 

@@ -12,6 +12,7 @@ pub mod metrics;
 pub mod needs;
 pub(crate) mod outlines;
 pub mod readers;
+pub mod scratch_space;
 pub mod settings;
 pub mod source_guard;
 pub mod submit;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_head::LostRange;
-use headwater_model::{Incarnation, ReplicaSetId, Ts};
+use headwater_model::{Incarnation, ReplicaSetId, Ts, eviction};
 use headwater_restore::source::Source;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -49,13 +49,38 @@ impl Outlines {
         }
         let place = Arc::new(OnceCell::new());
         kept.push((key.clone(), place.clone()));
-        let too_many = kept.len().saturating_sub(MOST);
-        kept.drain(..too_many);
+        if kept.len() > MOST
+            && let Some(oldest) = eviction::victim(kept.iter().map(|(key, _)| key.set.deployment()).zip(0..))
+        {
+            kept.remove(oldest);
+        }
         place
     }
 
     pub fn forget(&self, key: &Key) {
         let mut kept = self.0.lock();
         kept.retain(|(of, _)| of != key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deployment_displaces_only_its_own_outlines() {
+        let key = |set: &str, until| Key {
+            set: set.parse().unwrap(),
+            incarnation: Incarnation(1),
+            image: String::new(),
+            until: Ts(until),
+            as_it_is: false,
+            lost_blocks: None,
+        };
+        let outlines = Outlines::default();
+        let first = outlines.place(&key("quiet/rs0", 0));
+        (0..20).for_each(|until| drop(outlines.place(&key("busy/rs0", until))));
+        assert!(Arc::ptr_eq(&first, &outlines.place(&key("quiet/rs0", 0))));
+        assert_eq!(outlines.0.lock().len(), MOST);
     }
 }

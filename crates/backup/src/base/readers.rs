@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::Host;
-use headwater_model::{DataKeyId, ReplicaSetId, limits};
+use headwater_model::{DataKeyId, ReplicaSetId, eviction, limits};
 use headwater_store::repository::Repository;
 use parking_lot::Mutex;
 
@@ -29,8 +29,10 @@ impl Readers {
         }
         let repository = open();
         kept.push_back((key.clone(), repository.clone()));
-        if kept.len() > limits::READERS_KEPT {
-            kept.pop_front();
+        if kept.len() > limits::READERS_KEPT
+            && let Some(oldest) = eviction::victim(kept.iter().map(|((_, set, _), _)| set.deployment()).zip(0..))
+        {
+            kept.remove(oldest);
         }
         let all = self.0.clone();
         drop(host.spawn(async move {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use headwater_model::Epoch;
-use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::{Objects, StoreError};
@@ -19,7 +18,7 @@ pub async fn scratch(set: &ReplicaSetContext, restore: u64) -> Result<Arc<dyn Bl
     let objects: Arc<dyn Objects> = match &ctx.tuning.scratch {
         Some(scratch) => {
             let folder = scratch.join(format!("restore-{restore}"));
-            Arc::new(DirectoryObjects::open(&folder, ctx.host.blocking.clone()).await?)
+            ctx.scratch_space.open(&ctx.host, set.id.deployment(), folder).await?
         }
         None => Arc::new(MemoryObjects::new()),
     };
@@ -38,9 +37,9 @@ async fn scratch_over(set: &ReplicaSetContext, objects: Arc<dyn Objects>) -> Res
     Ok(blocks)
 }
 
-/// Removes the temporary folder of a restore. If that fails, it is removed at the next start.
+/// Removes the temporary folder of a restore.
 pub async fn remove_scratch(ctx: &NodeContext, restore: u64) {
     let Some(scratch) = &ctx.tuning.scratch else { return };
     let folder = scratch.join(format!("restore-{restore}"));
-    ctx.host.blocking(move || std::fs::remove_dir_all(folder).ok()).await;
+    ctx.scratch_space.remove(&ctx.host, folder).await;
 }

@@ -58,7 +58,9 @@ impl RestoreTarget {
             }
             Destination::Uri(uri) => uri,
         };
-        let target = Target::connect_to_inspect(uri).await.map_err(|e| refusal(&e))?;
+        let target = Target::connect_to_inspect(view.replica_set.deployment(), uri)
+            .await
+            .map_err(|e| refusal(&e))?;
         let settings = load_settings(request, &self.outline.version, level);
         let foreseen = predict_faults(&*self.outline.source, &self.chosen, &target, &settings).await;
         let foreseen = match foreseen {

@@ -1,12 +1,13 @@
 //! Reads the connection string of a target.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use headwater_model::limits::{CERTIFICATE_READ_SECONDS, CERTIFICATE_READS_MAX};
+use headwater_host::shares::Shares;
+use headwater_model::limits::{CERTIFICATE_READ_SECONDS, CERTIFICATE_READS_MAX, CERTIFICATE_READS_PER_DEPLOYMENT};
 use headwater_mongo::{ConnectionString, message};
 use mongodb::Client;
 use mongodb::options::{ClientOptions, Tls};
-use tokio::sync::Semaphore;
 
 /// Reads a connection string; `Err` says what is wrong with it, without secrets.
 pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
@@ -26,15 +27,16 @@ pub fn stray_database(uri: &str) -> Option<String> {
 }
 
 /// Creates the driver's client. The driver reads certificate files synchronously, and a caller may name one on a mount that
-/// hangs, so that happens on another thread.
+/// hangs, so that happens on another thread, from the share of `deployment`.
 #[expect(clippy::disallowed_methods, reason = "the simulation never uses the driver")]
-pub(super) async fn client(options: ClientOptions) -> Result<Client, String> {
-    static READS: Semaphore = Semaphore::const_new(CERTIFICATE_READS_MAX);
+pub(super) async fn client(deployment: &str, options: ClientOptions) -> Result<Client, String> {
+    static READS: LazyLock<Shares> =
+        LazyLock::new(|| Shares::new(CERTIFICATE_READS_MAX, CERTIFICATE_READS_PER_DEPLOYMENT));
     if !matches!(options.tls, Some(Tls::Enabled(_))) {
         return headwater_mongo::client(options);
     }
     let reading = async {
-        let place = READS.acquire().await;
+        let place = READS.take(deployment, 1).await;
         let created = tokio::task::spawn_blocking(move || {
             let _place = place;
             headwater_mongo::client(options)

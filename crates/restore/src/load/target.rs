@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
+use headwater_model::DeploymentName;
 use headwater_mongo::message;
 use headwater_mongo::shard_identity;
 use headwater_protocol::redact;
@@ -132,26 +133,36 @@ pub(super) struct ExistingItem {
 impl Target {
     /// Reads the connection string; nothing is sent yet. `connections` is how many commands may run at once.
     pub async fn new(uri: &str, connections: u32) -> Result<Target, LoadFault> {
-        Target::reached_within(uri, connections, SELECTION).await
+        Target::reached_within("", uri, connections, SELECTION).await
+    }
+
+    /// The same in a daemon, where each deployment has a share of the threads that read certificate files.
+    pub async fn of(deployment: &DeploymentName, uri: &str, connections: u32) -> Result<Target, LoadFault> {
+        Target::reached_within(deployment.as_str(), uri, connections, SELECTION).await
     }
 
     /// A target that is only read, for a plan: failures are reported soon, and nothing is retried.
-    pub async fn connect_to_inspect(uri: &str) -> Result<Target, LoadFault> {
-        let target = Target::reached_within(uri, 1, SELECTION_TO_LOOK).await?;
+    pub async fn connect_to_inspect(deployment: &DeploymentName, uri: &str) -> Result<Target, LoadFault> {
+        let target = Target::reached_within(deployment.as_str(), uri, 1, SELECTION_TO_LOOK).await?;
         Ok(Target {
             is_waited_for: false,
             ..target
         })
     }
 
-    async fn reached_within(uri: &str, connections: u32, selection: Duration) -> Result<Target, LoadFault> {
+    async fn reached_within(
+        deployment: &str,
+        uri: &str,
+        connections: u32,
+        selection: Duration,
+    ) -> Result<Target, LoadFault> {
         let shown = redact::uri(uri);
         let mut options = address::read(uri).await.map_err(|detail| LoadFault::Uri { detail })?;
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
         let has_login = options.credential.is_some();
-        let client = address::client(options)
+        let client = address::client(deployment, options)
             .await
             .map_err(|detail| LoadFault::Uri { detail })?;
         let listener = Listener::default();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use headwater_head::live::is_users;
+use headwater_model::DeploymentName;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -53,8 +54,15 @@ impl Listed {
 
 impl LiveDatabase {
     /// Connects. A sharded cluster must be reached through a router: a shard shows orphans and a part of the documents.
-    pub async fn connect(uri: &str, is_cluster: bool, role: &'static str) -> Result<LiveDatabase, Refusal> {
-        let target = Target::connect_to_inspect(uri).await.map_err(Refusal::invalid)?;
+    pub async fn connect(
+        deployment: &DeploymentName,
+        uri: &str,
+        is_cluster: bool,
+        role: &'static str,
+    ) -> Result<LiveDatabase, Refusal> {
+        let target = Target::connect_to_inspect(deployment, uri)
+            .await
+            .map_err(Refusal::invalid)?;
         let live = LiveDatabase {
             target,
             role,

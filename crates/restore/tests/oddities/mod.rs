@@ -213,7 +213,7 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
     let source = InMemoryCollections::default().with(orders, numbered(10));
     let chosen = chosen(&source, &[], false).await;
     let inspect = async |uri: &str, settings| {
-        let target = Target::connect_to_inspect(uri).await.unwrap();
+        let target = Target::connect_to_inspect(&"shop".parse().unwrap(), uri).await.unwrap();
         predict_faults(&source, &chosen, &target, &settings).await
     };
     let unreachable = inspect("mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=300", settings()).await;
@@ -270,7 +270,9 @@ async fn the_plan_says_when_the_disk_cannot_hold_a_collection_twice() {
     mongod.run("shop", doc! { "create": "orders" }).await;
     let source = InMemoryCollections::default().with(collection("shop.orders"), numbered(10));
     let mut chosen = chosen(&source, &[], false).await;
-    let target = Target::connect_to_inspect(&mongod.uri).await.unwrap();
+    let target = Target::connect_to_inspect(&"shop".parse().unwrap(), &mongod.uri)
+        .await
+        .unwrap();
     let dropping = headwater_restore::load::Settings {
         drop: true,
         ..settings()

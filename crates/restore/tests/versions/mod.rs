@@ -100,7 +100,9 @@ async fn an_older_target_takes_on_request_what_it_can_store() {
     assert!(fault.to_string().contains("--ns-exclude 'shop.ts'"), "{fault}");
     assert!(mongod.database("shop").await.is_empty(), "nothing was written");
 
-    let target = Target::connect_to_inspect(&mongod.uri).await.unwrap();
+    let target = Target::connect_to_inspect(&"shop".parse().unwrap(), &mongod.uri)
+        .await
+        .unwrap();
     let planned = predict_faults(&source, &all, &target, &allowed).await.unwrap();
     let done = loaded(&mongod, &source, &all, &allowed).await.unwrap();
     assert_eq!(done.left_out, Vec::<String>::new());

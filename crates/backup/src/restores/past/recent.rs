@@ -1,11 +1,12 @@
 //! The instants that a daemon opened lately. Users ask one instant several questions, and only the first replays the oplog.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::Host;
-use headwater_model::{ReplicaSetId, limits};
+use headwater_model::{ReplicaSetId, eviction, limits};
 use headwater_restore::materialize::Detached;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::Plan;
@@ -45,7 +46,7 @@ impl Recent {
 
     /// Each collection and each shard has its own entry, and most are small. So their memory is limited, and not their number.
     pub fn keep(self: &Arc<Self>, host: &Host, key: Key, instant: Detached) {
-        let (mut all, mut bytes) = (self.0.lock(), 0);
+        let mut all = self.0.lock();
         if all.is_empty() {
             let recent = self.clone();
             host.spawn(async move {
@@ -59,10 +60,17 @@ impl Recent {
             instant: Arc::new(instant),
             until: Instant::now() + KEPT_FOR,
         });
-        all.retain(|kept| {
-            bytes += kept.instant.bytes();
-            bytes <= limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES
-        });
+        let most = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES;
+        while all.iter().map(|kept| kept.instant.bytes()).sum::<usize>() > most {
+            let sized = all
+                .iter()
+                .enumerate()
+                .map(|(place, kept)| (kept.key.0.deployment(), Reverse(place), kept.instant.bytes()));
+            let Some(Reverse(place)) = eviction::victim_by_size(sized) else {
+                break;
+            };
+            all.remove(place);
+        }
     }
 
     /// Removes the instants that are due, and returns when the next one is.

@@ -108,11 +108,6 @@ impl Run {
         Ok(())
     }
 
-    /// The number of the check.
-    pub fn number(&self) -> u64 {
-        self.number
-    }
-
     async fn look(&mut self) -> Result<(), Fault> {
         if let CheckKind::RestoreVerification(at) = self.kind {
             return self.prove(at).await;

@@ -43,7 +43,7 @@ impl Run {
         };
         let ways = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
         let comparison = {
-            let (set, ways, number) = (self.set.clone(), ways.clone(), self.number());
+            let (set, ways, number) = (self.set.clone(), ways.clone(), self.set.ctx.host.entropy.number());
             let proving = async move {
                 let comparison = compare(&set, &ways, number).await;
                 for way in [0, 1] {
@@ -115,6 +115,7 @@ fn describe_plan(plan: &Plan) -> String {
 }
 
 /// Numbers of temporary folders, in a range that restores do not use.
+/// `number` is random, since each replica set counts its own checks.
 fn scratch(number: u64, way: u64) -> u64 {
     (1 << 63) | (number << 1) | way
 }

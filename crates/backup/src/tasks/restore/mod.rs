@@ -296,7 +296,7 @@ async fn carry_out(
 
 /// Connects to a target. `begun` means that the connection string has worked before, so an error now, such as in DNS, may pass.
 async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Result<Target, RestoreError> {
-    let target = Target::new(uri, CONNECTIONS).await;
+    let target = Target::of(reporter.set.id.deployment(), uri, CONNECTIONS).await;
     let target = target.map_err(|e| match begun {
         true => RestoreError::Passing(e.to_string()),
         false => RestoreError::Final(e.to_string()),

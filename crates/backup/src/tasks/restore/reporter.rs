@@ -24,7 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The reporter of one restore.
 #[derive(Clone)]
 pub(super) struct ProgressReporter {
-    set: Arc<ReplicaSetContext>,
+    pub(super) set: Arc<ReplicaSetContext>,
     id: u64,
     /// What this attempt has left out for damage.
     pub(super) skipped: Skipped,
