@@ -56,10 +56,6 @@ pub fn adapt(draw: &mut Draw) {
         draw.daemons.min(READER),
         draw.chaos.resync.filter(|_| draw.seed % 4 < 2),
     );
-    // A daemon judges the lag by its own clock and the leader's times, so one whose clock differs shows a lag that is none.
-    if draw.daemons > 1 {
-        (draw.clock, draw.chaos.clock) = ((0, 0), None);
-    }
 }
 
 fn keeps_all(draw: &Draw) -> bool {

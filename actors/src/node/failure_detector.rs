@@ -67,6 +67,7 @@ impl Peers {
             program: Some(self.member.ctx.tuning.program),
             directories: self.own_directories.borrow().clone(),
             refusing: self.sightings().refusing(),
+            clock_ms: Some(self.member.ctx.now_ms()),
         }
     }
 
@@ -86,6 +87,15 @@ impl Peers {
             },
         };
         ctx.control.state().nodes.keys().map(|id| (*id, of(*id))).collect()
+    }
+
+    /// The time on the leader's clock, or on this node's if that is not known.
+    pub fn leader_now_ms(&self) -> i64 {
+        let ctx = &self.member.ctx;
+        let leader = ctx.control.leader().filter(|leader| *leader != ctx.node);
+        leader
+            .and_then(|leader| self.sightings().clock_ms(leader))
+            .unwrap_or_else(|| ctx.now_ms())
     }
 
     /// The programs of the nodes that answer, including this one's.

@@ -8,18 +8,26 @@ use crate::records::snapshots::Snapshot;
 use crate::state::State;
 use crate::times::rfc3339;
 
+fn lasting(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Option<String> {
+    let (since_ms, why) = problem.as_ref()?;
+    (now_ms - since_ms >= patience_ms).then(|| why.clone())
+}
+
 impl Reach {
     /// Its damage, or a failure that has lasted `patience_ms`.
     pub(crate) fn fault(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
-        let failure = self
-            .problem
+        self.damage
             .clone()
-            .filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
-        self.damage.clone().or(failure.map(|(_, why)| why))
+            .or_else(|| lasting(&self.problem, patience_ms, now_ms))
     }
 }
 
 impl StoreCopy {
+    /// A failure of the whole copy that has lasted `patience_ms`.
+    pub(crate) fn fault(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
+        lasting(&self.problem, patience_ms, now_ms)
+    }
+
     /// What it has of a replica set.
     pub fn reach(&self, state: &State, set: &ReplicaSetId) -> Option<&Reach> {
         self.sets.get(&set.within(state.directory_of(set.deployment())?))

@@ -7,7 +7,7 @@ use headwater_cluster::copies::StoreCopy;
 use headwater_model::ReplicaSetId;
 use headwater_protocol::copies::{CopiedSet, CopyView};
 
-/// Every copy, with what it has of every replica set.
+/// Every copy, with what it has of every replica set. `now_ms` is of the leader's clock, as the recorded times are.
 pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
     let of_set = |copy: &StoreCopy, set: &ReplicaSetId| {
         let reach = copy.reach(state, set).cloned().unwrap_or_default();

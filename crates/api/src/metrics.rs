@@ -115,7 +115,7 @@ impl MetricsPage {
     /// The second copies and the object locks.
     fn of_protection(&self, page: &mut Page) {
         let state = self.ctx.control.state();
-        for copy in crate::copies::views(&state, self.ctx.now_ms()) {
+        for copy in crate::copies::views(&state, self.peers.leader_now_ms()) {
             for set in &copy.replica_sets {
                 let of = [
                     ("copy", copy.name.as_str()),

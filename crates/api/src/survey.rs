@@ -76,6 +76,7 @@ impl Survey {
             unreached: self.unopened.clone(),
             nodes: views.peers.health(),
             directories: views.peers.directories(),
+            leader_now_ms: Some(views.peers.leader_now_ms()),
         }
     }
 
@@ -212,7 +213,7 @@ impl StatusViews {
             alerts: messages,
             open_alerts,
             locks: locks.collect(),
-            copies: crate::copies::views(&state, self.ctx.now_ms()),
+            copies: crate::copies::views(&state, self.peers.leader_now_ms()),
         })
     }
 

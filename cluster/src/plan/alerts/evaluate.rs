@@ -118,6 +118,8 @@ pub struct AlertInputs {
     pub nodes: BTreeMap<NodeId, NodeHealth>,
     /// The directories of the nodes that reported them.
     pub directories: BTreeMap<NodeId, Vec<Directory>>,
+    /// The time on the leader's clock, by which the progress of copies is recorded.
+    pub leader_now_ms: Option<i64>,
 }
 
 /// A problem that exists now.
@@ -179,7 +181,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         state
             .copies
             .iter()
-            .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, now_ms)),
+            .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, inputs.leader_now_ms.unwrap_or(now_ms))),
     );
     found.extend(channel_failing(state, now_ms));
     for set in state.replica_sets.keys() {
@@ -364,15 +366,11 @@ fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Trouble> {
 /// A copy has one alert, since most of its troubles concern all replica sets.
 fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds, now_ms: i64) -> Option<Trouble> {
     let patience_ms = limits.problem_s as i64 * 1000;
-    let failure = copy
-        .problem
-        .clone()
-        .filter(|(since_ms, _)| now_ms - since_ms >= patience_ms);
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
     // The copy may have the only backups of a deployment that was removed.
     let fault = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.fault(patience_ms, now_ms)?));
-    let why = failure
-        .map(|(_, why)| why)
+    let why = copy
+        .fault(patience_ms, now_ms)
         .or_else(|| state.replica_sets.keys().find_map(lack))
         .or_else(|| copy.sets.iter().find_map(fault))?;
     Some(Trouble {

@@ -101,6 +101,9 @@ pub struct Pong {
     /// The nodes whose ports refuse its connections; Headwater 0.1.0 names none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusing: Vec<NodeId>,
+    /// The time on its clock; `None` before Headwater 0.3.0.
+    #[serde(default)]
+    pub clock_ms: Option<i64>,
 }
 
 /// The answer to a node that joins.

@@ -31,6 +31,8 @@ struct Seen {
     refused_by: Vec<NodeId>,
     /// The directories that it writes to, according to its last answer.
     directories: Option<Vec<Directory>>,
+    /// When it last told the time on its clock, and that time.
+    clock: Option<(Instant, i64)>,
 }
 
 /// What this node has seen of the others.
@@ -86,6 +88,13 @@ impl Sightings {
         seen.program = Some(pong.program.unwrap_or(Program::FIRST));
         seen.refused_by.clone_from(&pong.refusing);
         seen.directories = Some(pong.directories.clone());
+        seen.clock = pong.clock_ms.map(|clock_ms| (now, clock_ms));
+    }
+
+    /// The time on the clock of a node, judging by its last answer.
+    pub fn clock_ms(&self, node: NodeId) -> Option<i64> {
+        let (told, clock_ms) = self.nodes.get(&node)?.clock?;
+        Some(clock_ms.saturating_add_unsigned(ms(told.elapsed())))
     }
 
     /// Records that the port of a node refused a connection. A node that has never answered this process may be
@@ -181,6 +190,7 @@ impl Seen {
             refuses: false,
             refused_by: Vec::new(),
             directories: None,
+            clock: None,
         }
     }
 }
