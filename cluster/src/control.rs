@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_host::memory::MemoryDisk;
 use headwater_host::{Host, Kv, Serve, Transport};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -78,6 +79,18 @@ impl Control {
             server: Arc::new(server),
             members: Arc::new(members),
         })
+    }
+
+    /// A private copy of the present state, which takes commands without any other node. It lives in memory, and nothing of
+    /// it ever reaches the cluster.
+    pub async fn fork(&self, host: &Host, adapt: impl FnOnce(&mut State)) -> Result<Control, ControlError> {
+        let mut initial = self.state();
+        adapt(Arc::make_mut(&mut initial));
+        let settings = Settings {
+            initial,
+            ..Settings::single(self.node)
+        };
+        Control::start(host, Arc::new(MemoryDisk::new().open()), self.node, settings).await
     }
 
     /// Carries out a command. When this returns, the command is durable and [`Control::state`] shows its effect.

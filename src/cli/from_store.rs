@@ -100,7 +100,6 @@ impl Wanted {
         tokio::select! {
             biased;
             served = headwater_service::serve(api.clone(), door, listen, std::future::pending()) => served.map_err(cannot_serve),
-            refusal = api.restores.carry_out_restores() => Err(refusal.into()),
             outcome = command(&client) => outcome,
         }
     }

@@ -4,7 +4,7 @@ mod check;
 mod groom;
 mod oplog_apply;
 pub mod ownership;
-mod restore;
+pub(crate) mod restore;
 mod retention;
 mod snapshot;
 pub(crate) mod supervisor;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use headwater_backup::base::context::NodeContext;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::replica_set::head_requests::HeadOwner;
@@ -150,6 +151,11 @@ impl Ownership {
             open: Mutex::default(),
             turn: AtomicUsize::new(0),
         }
+    }
+
+    /// Owns nothing, and so reads every replica set from the store.
+    pub fn of_nothing(ctx: NodeContext) -> Ownership {
+        Ownership::new(Arc::new(Member::new(ctx)))
     }
 
     /// Whether this process owns the replica set.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use actix::{Actor, Context, Handler};
 use headwater_backup::base::work::Fault;
+use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::tasks::restore::RestoreWork;
 
-use crate::deployment::ownership::Owned;
 use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};
 
 pub(crate) struct Restore(Steps<RestoreWork>);
@@ -18,11 +18,11 @@ impl Actor for Restore {
 impl Supervised for Restore {
     const NAME: &'static str = "restore";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Given = Arc<ReplicaSetContext>;
     type Work = RestoreWork;
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let work = RestoreWork::new(owned.set.clone());
+    async fn build(set: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let work = RestoreWork::new(set);
         Ok(Restore(Steps::new(work, place)))
     }
 

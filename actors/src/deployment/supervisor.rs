@@ -124,7 +124,7 @@ fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &Place) -> Child {
         ChildKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, given),
         ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, given),
         ChildKind::Groom => parent.supervise(lane, set, &owned.groom, given),
-        ChildKind::Restore => parent.supervise(lane, set, &owned.restore, given),
+        ChildKind::Restore => parent.supervise(lane, set, &owned.restore, owned.set.clone()),
         ChildKind::Retention => parent.supervise::<Retention>(lane, set, &Link::new(&owned.set.ctx.host), given),
         ChildKind::Check => parent.supervise(lane, set, &owned.check, given),
     }

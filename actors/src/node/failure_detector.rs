@@ -89,6 +89,22 @@ impl Peers {
         ctx.control.state().nodes.keys().map(|id| (*id, of(*id))).collect()
     }
 
+    /// Whether neither a leader nor a majority answers this node, so that waiting for an election is in vain.
+    pub fn lack_majority(&self) -> bool {
+        let (control, health) = (&self.member.ctx.control, self.health());
+        let is_lost = |id: &NodeId| {
+            health
+                .get(id)
+                .is_some_and(|node| node.is_lost(self.member.ctx.tuning.node_timeouts))
+        };
+        let voters = control.voters();
+        let lost = voters.iter().filter(|id| is_lost(id)).count();
+        let has_leader = control
+            .leader()
+            .is_some_and(|leader| leader != self.member.ctx.node && !is_lost(&leader));
+        lost > 0 && 2 * lost >= voters.len() && !has_leader && !self.member.is_removed()
+    }
+
     /// The time on the leader's clock, or on this node's if that is not known.
     pub fn leader_now_ms(&self) -> i64 {
         let ctx = &self.member.ctx;

@@ -42,7 +42,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub(super) fn new(ctx: NodeContext) -> Member {
+    pub(crate) fn new(ctx: NodeContext) -> Member {
         Member {
             start: ctx.host.entropy.number().max(1),
             floor: OnceLock::new(),

@@ -5,6 +5,7 @@ mod certificate_reloader;
 mod disk_monitor;
 pub mod failure_detector;
 mod leader_alarm;
+pub mod local_restores;
 pub mod membership;
 mod pulse;
 pub mod store_guard;

@@ -56,7 +56,7 @@ impl Node {
         let failed = |error: &dyn std::fmt::Display| ControlError::Start(error.to_string());
         let disk = Disk::new(host, kv);
         disk.identify(id).await.map_err(|error| failed(&error))?;
-        let machine = StateMachine::open(&disk).map_err(|error| failed(&error))?;
+        let machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
         let log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
         let state = machine.watch();
         let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);

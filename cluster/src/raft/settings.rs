@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use headwater_host::{Transport, TransportError};
 
 use crate::records::nodes::NodeId;
+use crate::state::State;
 
 /// The settings of a member.
 #[derive(Clone)]
@@ -36,6 +37,8 @@ pub struct Settings {
     pub entries_kept: u64,
     /// How long a command may take before its outcome is unknown.
     pub submit_timeout: Duration,
+    /// The state before the first command. It is empty, except in [`crate::Control::fork`].
+    pub initial: Arc<State>,
 }
 
 impl Settings {
@@ -56,6 +59,7 @@ impl Settings {
             entries_between_images: 1000,
             entries_kept: 200,
             submit_timeout: Duration::from_secs(30),
+            initial: Arc::default(),
         }
     }
 }

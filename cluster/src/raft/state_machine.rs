@@ -48,11 +48,14 @@ pub(crate) struct Builder {
 }
 
 impl StateMachine {
-    /// Begins with the image on the disk, or with an empty state.
-    pub(crate) fn open(disk: &Disk) -> Result<Self, DiskError> {
+    /// Begins with the image on the disk, or with `initial`.
+    pub(crate) fn open(disk: &Disk, initial: Arc<State>) -> Result<Self, DiskError> {
         let applied = match image::read(disk)? {
             Some((meta, data)) => applied_from(&meta.into(), &data)?,
-            None => Applied::default(),
+            None => Applied {
+                state: initial,
+                ..Applied::default()
+            },
         };
         let covered = applied.last.map_or(0, |id| id.index + 1);
         Ok(StateMachine(Arc::new(Shared {

@@ -86,20 +86,9 @@ impl Cluster {
         }
     }
 
-    /// Whether neither a leader nor a majority answers this node, so that waiting for an election is in vain.
+    /// See [`Peers::lack_majority`].
     pub fn lacks_majority(&self) -> bool {
-        let (control, health) = (&self.ctx.control, self.peers.health());
-        let is_lost = |id: &NodeId| {
-            health
-                .get(id)
-                .is_some_and(|node| node.is_lost(self.ctx.tuning.node_timeouts))
-        };
-        let voters = control.voters();
-        let lost = voters.iter().filter(|id| is_lost(id)).count();
-        let has_leader = control
-            .leader()
-            .is_some_and(|leader| leader != self.ctx.node && !is_lost(&leader));
-        lost > 0 && 2 * lost >= voters.len() && !has_leader && !self.member.is_removed()
+        self.peers.lack_majority()
     }
 
     /// Whether this node can serve requests. The control state of a node without a cluster may be long out of date.
@@ -114,7 +103,7 @@ impl Cluster {
             // A node that was removed while it did not run cannot know that, because the others no longer answer it.
             (false, None) if control.state().nodes.len() > 1 => {
                 let no_leader = headwater_cluster::ControlError::NoLeader;
-                format!("{no_leader}. If this node was removed, it joins again with an empty folder")
+                format!("{no_leader}. If this node was removed, it joins again with an empty directory")
             }
             (false, None) => headwater_cluster::ControlError::NoLeader.to_string(),
         };

@@ -21,7 +21,6 @@ mod namespaces;
 mod overview;
 mod past;
 mod present;
-mod reading;
 mod restores;
 mod rewind;
 mod router;
@@ -39,6 +38,7 @@ mod undo;
 use std::sync::{Arc, Weak};
 
 use headwater_actors::node::Node;
+use headwater_actors::node::local_restores::LocalRestores;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::restores::past::answer::PastReads;
 use headwater_host::Serve;
@@ -100,7 +100,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// The services of a node that owns nothing and has no actors, over the control state of
+    /// The services of a node that owns nothing and is in no cluster, over the control state of
     /// [`headwater_backup::recovery::control_to_read`]; and their server, without which they do not answer.
     pub fn reading(ctx: NodeContext) -> (Arc<Api>, Arc<dyn Serve>) {
         let node = Node::new(ctx);
@@ -174,6 +174,8 @@ impl Api {
             ctx: ctx.clone(),
             ownership: ownership.clone(),
             present: present.clone(),
+            peers: peers.clone(),
+            local: Arc::new(LocalRestores::new(ctx.clone(), tree.clone())),
         });
         let past = Arc::new(Past {
             ctx: ctx.clone(),

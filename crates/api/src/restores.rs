@@ -5,25 +5,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_actors::deployment::ownership::Ownership;
+use headwater_actors::node::failure_detector::Peers;
+use headwater_actors::node::local_restores::{LocalRestores, node_of};
 use headwater_backup::base::archive::ArchiveStream;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
 use headwater_backup::base::submit::submit;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::restores::{self, Members, Names};
-use headwater_cluster::Command;
 use headwater_cluster::restores::end_time;
+use headwater_cluster::{Command, Restore, State};
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::present::Presence;
 
+const WITHOUT_MAJORITY: &str = "this daemon reaches no majority, so it restores by itself, from the snapshots that it last knew. \
+                                No other daemon shows the restore or takes it over";
+
 /// Plans, starts and shows restores.
+#[derive(Clone)]
 pub struct Restores {
     pub(crate) ctx: NodeContext,
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) present: Arc<Presence>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) local: Arc<LocalRestores>,
 }
 
 impl Restores {
@@ -39,6 +47,8 @@ impl Restores {
             .await;
         let (outline, mut view) = within(self.planned(name, request)).await?;
         view.behind = present.behind(view.at.into());
+        view.remarks
+            .extend(self.peers.lack_majority().then(|| WITHOUT_MAJORITY.to_owned()));
         outline
             .inspect_target(request, self.ctx.control.state().level, &mut view)
             .await?;
@@ -66,6 +76,65 @@ impl Restores {
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
     pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, Refusal> {
+        let (token, state) = (order.token, self.ctx.control.state());
+        let mut known = state.restores.values();
+        let is_repeated = known.any(|restore| Some(restore.token) == token && restore.replica_set.deployment() == name);
+        let local = match self.local.by_token(name, token) {
+            Some(ctx) => self.over(ctx),
+            None if !is_repeated && self.peers.lack_majority() => {
+                tracing::trace!(target: "mark", "restore: begun without a majority");
+                self.over(self.local.fork().await?)
+            }
+            // The control state of a command is its own already.
+            None if self.present.member.only_reads() => self.clone(),
+            None => return self.create(name, order).await,
+        };
+        let view = local.create(name, order).await?;
+        let set = local.ownership.to_read(&local.record(view.id)?.replica_set).await?;
+        self.restore(self.local.adopt(view.id, token, set)?).await
+    }
+
+    /// This service over another control state.
+    fn over(&self, ctx: NodeContext) -> Restores {
+        Restores {
+            ownership: Arc::new(Ownership::of_nothing(ctx.clone())),
+            ctx,
+            ..self.clone()
+        }
+    }
+
+    /// This service over the control state that has the restore.
+    fn keeper_of(&self, id: u64) -> Result<Restores, Refusal> {
+        match (self.local.by_id(id), node_of(id)) {
+            (Some(ctx), _) => Ok(self.over(ctx)),
+            (None, Some(node)) if node == self.ctx.node => {
+                let message = format!(
+                    "there is no restore {id}. One that began without a majority ends when its daemon stops: start it again"
+                );
+                Err(Refusal::new(RefusalKind::NotFound, message))
+            }
+            // With this kind, a client goes on to its next address.
+            (None, Some(node)) if self.ctx.control.state().nodes.contains_key(&node) => {
+                let message = format!(
+                    "restore {id} began without a majority, so only node {node} knows it: name that daemon with --service"
+                );
+                Err(Refusal::new(RefusalKind::Unavailable, message))
+            }
+            (None, _) => Ok(self.clone()),
+        }
+    }
+
+    fn record(&self, id: u64) -> Result<Restore, Refusal> {
+        self.ctx
+            .control
+            .state()
+            .restores
+            .get(&id)
+            .cloned()
+            .ok_or_else(|| not_found("restore", id))
+    }
+
+    async fn create(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, Refusal> {
         let present = self
             .present
             .present_for(name, order.request.replica_set.as_deref(), &order.request.at)
@@ -77,58 +146,57 @@ impl Restores {
         within(restores::create(&set, order, &|at| present.behind(at))).await
     }
 
-    /// All restores known, newest first.
+    /// All restores known: the local ones, then those of the cluster, each newest first.
     pub async fn restores(&self) -> Result<Vec<RestoreView>, Refusal> {
         let state = self.ctx.control.state();
-        state
-            .restores
-            .iter()
-            .rev()
-            .map(|(id, restore)| {
-                let waits_for = restores::waits_for(&state, *id);
-                restores::view_of(*id, restore).map(|view| RestoreView { waits_for, ..view })
-            })
+        let local = self
+            .local
+            .ids()
+            .into_iter()
+            .filter(|id| !state.restores.contains_key(id));
+        let local = local.filter_map(|id| Some(view_in(&self.local.by_id(id)?.control.state(), id)));
+        local
+            .chain(state.restores.iter().rev().map(|(id, _)| view_in(&state, *id)))
             .collect()
     }
 
     /// One restore.
     pub async fn restore(&self, id: u64) -> Result<RestoreView, Refusal> {
-        let state = self.ctx.control.state();
-        let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
-        let waits_for = restores::waits_for(&state, id);
-        restores::view_of(id, restore).map(|view| RestoreView { waits_for, ..view })
+        view_in(&self.keeper_of(id)?.ctx.control.state(), id)
     }
 
     /// Cancels a restore. What it has written stays in the target.
     pub async fn cancel_restore(&self, id: u64) -> Result<RestoreView, Refusal> {
-        let ended_ms = end_time(&self.ctx.control.state(), self.ctx.now_ms());
-        submit(&self.ctx.control, Command::CancelRestore { id, ended_ms }).await?;
+        let control = self.keeper_of(id)?.ctx.control;
+        let ended_ms = end_time(&control.state(), self.ctx.now_ms());
+        submit(&control, Command::CancelRestore { id, ended_ms }).await?;
         self.restore(id).await
     }
 
     /// Resumes a failed restore where it stopped.
     pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, Refusal> {
-        let state = self.ctx.control.state();
-        let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
-        let kept = restores::stored_request(id, restore)?;
+        let keeper = self.keeper_of(id)?;
+        let restore = keeper.record(id)?;
+        let kept = restores::stored_request(id, &restore)?;
         let members = match kept.whole {
             true => {
-                self.members_for_restore(restore.replica_set.deployment(), &kept.request)
+                keeper
+                    .members_for_restore(restore.replica_set.deployment(), &kept.request)
                     .await?
             }
             false => None,
         };
-        let set = self.ownership.to_read(&restore.replica_set).await?;
+        let set = keeper.ownership.to_read(&restore.replica_set).await?;
         restores::resume(&set, id, members.as_ref()).await?;
         self.restore(id).await
     }
 
     /// The stream of a restore with the destination `archive` or `dbpath`.
     pub async fn archive(&self, id: u64) -> Result<ArchiveStream, Refusal> {
-        let state = self.ctx.control.state();
-        let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
-        let set = self.ownership.to_read(&restore.replica_set).await?;
-        restores::archive(&set, id, restore).await
+        let keeper = self.keeper_of(id)?;
+        let restore = keeper.record(id)?;
+        let set = keeper.ownership.to_read(&restore.replica_set).await?;
+        restores::archive(&set, id, &restore).await
     }
 
     /// The members of a sharded cluster that is restored as a whole; `None` if the request is for one replica set.
@@ -186,6 +254,16 @@ impl Restores {
         };
         self.ownership.to_read(&id).await
     }
+}
+
+fn view_in(state: &State, id: u64) -> Result<RestoreView, Refusal> {
+    let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
+    let mut view = restores::view_of(id, restore)?;
+    view.waits_for = restores::waits_for(state, id);
+    view.plan
+        .remarks
+        .extend(node_of(id).map(|_| WITHOUT_MAJORITY.to_owned()));
+    Ok(view)
 }
 
 /// How long a request waits for a plan. Clients stop waiting after two minutes without an answer.

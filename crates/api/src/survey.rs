@@ -197,7 +197,7 @@ impl StatusViews {
         let open_alerts: Vec<_> = open_alerts.into_iter().filter(|alert| alert.ended.is_none()).collect();
         let mut messages: Vec<String> = open_alerts.iter().map(|alert| alert.text.clone()).collect();
         messages.extend(checkpoints::troubles(&state));
-        if control.leader().is_none() {
+        if control.leader().is_none() || self.peers.lack_majority() {
             messages.push(headwater_cluster::ControlError::NoLeader.to_string());
         }
         let locks = state.locks.iter().map(|locks| LocksView {

@@ -7,6 +7,7 @@ use actix_web::http::header;
 use actix_web::{HttpRequest, web};
 use headwater_api::Api;
 use headwater_api::access::Principal;
+use headwater_cluster::audit::is_read;
 use headwater_model::DeploymentName;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
@@ -17,8 +18,11 @@ use crate::{audit, secrets};
 
 /// The longest key that is hashed; keys that this service makes have 76 bytes.
 const KEY_MAX_BYTES: usize = 512;
-/// The one action that a daemon serves before it is ready.
-pub(crate) const CLUSTER_STATUS: &str = "cluster status";
+
+/// Whether a daemon serves an action from its own state when it has no majority: it changes no backup.
+pub(crate) fn needs_no_majority(right: Permission, action: &str) -> bool {
+    right == Permission::View || is_read(action) || action == "namespaces" || action.starts_with("restore ")
+}
 
 /// A request whose caller may make it. Only [`authorize`] creates one, and handlers of endpoints that need a key reach the engine
 /// through it.
@@ -65,8 +69,8 @@ pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> R
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
     let api = http.app_data::<web::Data<Api>>().ok_or_else(ApiError::not_wired)?;
     let caller = api.access.bearer(key);
-    // A daemon that cannot become ready shows which nodes it misses.
-    if !(action == CLUSTER_STATUS && caller.is_some() && api.cluster.lacks_majority()) {
+    // A daemon that cannot become ready still offers the way back.
+    if !(needs_no_majority(right, action) && caller.is_some() && api.cluster.lacks_majority()) {
         api.cluster.ready()?;
     }
     let caller = caller.ok_or_else(ApiError::unknown_key)?;

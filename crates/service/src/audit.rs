@@ -6,14 +6,15 @@ use std::sync::{Arc, OnceLock};
 use actix_web::HttpMessage;
 use headwater_api::access::Principal;
 use headwater_api::audit::{AuditOutcome, AuditTicket};
-use headwater_cluster::audit::{REFUSED, is_read};
+use headwater_cluster::audit::REFUSED;
 use headwater_host::Task;
 use headwater_model::DeploymentName;
 use headwater_protocol::agent::RefusalKind;
 use tokio::sync::oneshot;
 
-use crate::access::Authorized;
+use crate::access::{Authorized, needs_no_majority};
 use crate::error::ApiError;
+use crate::permissions::Permission;
 
 /// What a handler adds to the audit entry because the path does not say it.
 #[derive(Clone, Debug, Default)]
@@ -43,10 +44,10 @@ pub(crate) struct Entry {
 }
 
 /// Writes the entry for an action that is about to be carried out. If this fails, the action must not be carried out.
-pub(crate) async fn begin(request: Authorized, action: &'static str) -> Result<Entry, ApiError> {
+pub(crate) async fn begin(request: Authorized, right: Permission, action: &'static str) -> Result<Entry, ApiError> {
     let (api, caller, path) = (&request.api, &request.caller, request.http.path());
     let deployment = request.deployment().ok();
-    let ticket = if is_read(action) && api.cluster.lacks_majority() {
+    let ticket = if needs_no_majority(right, action) && api.cluster.lacks_majority() {
         log(
             caller,
             action,

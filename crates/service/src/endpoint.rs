@@ -79,7 +79,7 @@ impl Endpoint {
             web::to(move |http, payload| async move {
                 let request = access::authorize(http, right, action)?;
                 let mut entry = match is_audited {
-                    true => Some(audit::begin(request.clone(), action).await?),
+                    true => Some(audit::begin(request.clone(), right, action).await?),
                     false => None,
                 };
                 let answer = handler

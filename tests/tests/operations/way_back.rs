@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use bson::doc;
 use headwater_tests::verification::until_complete;
-use headwater_tests::{Headwater, LogWatch, Process, ReplicaSetSpec, TestEnvironment, until};
+use headwater_tests::{Headwater, LogWatch, Process, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
 use serde_json::Value;
 
 use crate::private_file;
@@ -78,7 +78,7 @@ async fn daemons_that_have_all_moved_find_each_other() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_daemon_reads_the_past_and_names_a_restore_that_works() -> Result<()> {
+async fn the_last_daemon_reads_and_restores_even_after_a_restart() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     source
@@ -94,29 +94,57 @@ async fn the_last_daemon_reads_the_past_and_names_a_restore_that_works() -> Resu
         .await?;
     last.start_agent().await?;
     until_complete(last).await?;
-    let store = format!("file:{}/store", env.path().display());
-    let query = ["query", "default", "shop.orders", "--store", &store];
-    until("the catalog", || async {
-        Ok((last.run(query).await?.code == 0).then_some(()))
-    })
-    .await?;
     daemons.truncate(1);
     until_view(last, is_alone).await?;
+    read_and_restore(last, &source, "running").await?;
 
+    daemons.clear();
+    daemons.push(start(last, env.path(), &ports, 0)?);
+    until_view(last, is_alone).await?;
+    let id = read_and_restore(last, &source, "restarted").await?;
+    let status = last.run(["status", "--check"]).await?;
+    ensure!(status.code != 0 && status.stdout.contains("no leader"), "{status:?}");
+    ensure!(last.run(["snapshot", "take", "default"]).await?.code == 75);
+
+    // With a majority, a client that asks the other daemon first still finds the restore, and new ones are the cluster's.
+    daemons.push(start(&mut homes[1], env.path(), &ports, 1)?);
+    for home in &homes[..2] {
+        until("a leader", || async { Ok(home.get("/readyz").await.ok()) }).await?;
+    }
+    let both = format!("{},{}", homes[1].service(), homes[0].service());
+    homes[0].talk_to(&both);
+    ensure!(homes[0].json(&["restores", "show", &id]).await?["state"] == "finished");
     let dump = env.path().join("dump").display().to_string();
-    let restore = [
-        "restore", "default", "--at", "latest", "--yes", "--to-dir", &dump, "--store", &store,
-    ];
-    let (read, rejected) = tokio::try_join!(last.run(&query[..3]), last.run(&restore[..7]))?;
-    ensure!(read.code == 0 && read.stdout.contains("kept"), "{read:?}");
-    ensure!(std::fs::read_to_string(last.log("daemon"))?.contains("done: read shop.orders"));
-    ensure!(
-        rejected.code == 75 && rejected.stderr.contains("--store URI"),
-        "{rejected:?}"
-    );
-    last.json(&restore).await?;
-    ensure!(Path::new(&dump).join("shop/orders.bson").metadata()?.len() > 0);
+    homes[0]
+        .json(&["restore", "default", "--at", "latest", "--yes", "--to-dir", &dump])
+        .await?;
+    ensure!(homes[0].json(&["restores", "list"]).await?[0]["id"] == 1);
     Ok(())
+}
+
+/// Queries, and restores to files and to the database `name`. Returns the number of the latter restore.
+async fn read_and_restore(last: &Headwater, source: &ReplicaSet, name: &str) -> Result<String> {
+    let (dump, mut log) = (last.folder().join(name), LogWatch::from_now(&last.log("daemon"))?);
+    let restore = async |to: String| {
+        let line = format!("restore default --at latest --yes --ns-include shop.* {to}");
+        last.json(&Vec::from_iter(line.split(' '))).await
+    };
+    let (read, _, restored) = tokio::try_join!(
+        last.run(["query", "default", "shop.orders"]),
+        restore(format!("--to-dir {}", dump.display())),
+        restore(format!("--ns-rename shop.*={name}.* --to-uri {}", source.uri())),
+    )?;
+    ensure!(read.code == 0 && read.stdout.contains("kept"), "{read:?}");
+    ensure!(std::fs::read(dump.join("shop/orders.bson"))? == bson::rawdoc! { "_id": "kept" }.as_bytes());
+    let copy = source.client().database(name).collection("orders");
+    ensure!(copy.find_one(doc! {}).await? == Some(doc! { "_id": "kept" }));
+    ensure!(
+        restored["plan"]["notes"].to_string().contains("no majority"),
+        "{restored}"
+    );
+    log.until_logged(&format!("restore {} begun", restored["id"])).await?;
+    ensure!(log.seen()?.contains("done: read shop.orders"));
+    Ok(restored["id"].to_string())
 }
 
 /// Leaves a store that has a catalog, and returns its URI.

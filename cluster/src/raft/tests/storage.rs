@@ -23,7 +23,7 @@ use crate::records::response::Response;
 
 /// The log as a member opens it.
 fn log_of(disk: &Disk) -> Result<LogStore, DiskError> {
-    LogStore::open(disk, Some(StateMachine::open(disk)?.covered()))
+    LogStore::open(disk, Some(StateMachine::open(disk, Default::default())?.covered()))
 }
 
 fn blank(index: u64) -> Entry {
@@ -138,7 +138,7 @@ fn flipped(kv: &dyn Kv, key: &[u8]) -> Op {
 async fn a_purge_waits_until_the_durable_image_covers_it() {
     let platter = MemoryDisk::new();
     let (disk, _) = disk(&platter);
-    let mut machine = StateMachine::open(&disk).unwrap();
+    let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
     let mut log = LogStore::open(&disk, Some(machine.covered())).unwrap();
     let entries = [blank(0), adding_keys(1, 0..5), blank(2)];
     log.blocking_append(entries.clone()).await.unwrap();
@@ -149,7 +149,7 @@ async fn a_purge_waits_until_the_durable_image_covers_it() {
     log.purge(id(2)).await.unwrap();
     platter.crash(0);
     let (disk, _) = super::disk(&platter);
-    let machine = StateMachine::open(&disk).unwrap();
+    let machine = StateMachine::open(&disk, Default::default()).unwrap();
     assert_eq!(machine.watch().borrow().keys.len(), 5);
     LogStore::open(&disk, Some(machine.covered())).unwrap();
 }
@@ -160,7 +160,7 @@ async fn a_log_truncated_beyond_the_image_is_refused_at_the_start() {
     let (disk, _) = disk(&platter);
     let purged = crate::raft::disk::put(PURGED, &LogIdRecord::from(id(7))).unwrap();
     disk.write(vec![purged]).unwrap();
-    let machine = StateMachine::open(&disk).unwrap();
+    let machine = StateMachine::open(&disk, Default::default()).unwrap();
     assert!(LogStore::open(&disk, Some(machine.covered())).is_err());
 }
 
@@ -170,7 +170,7 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
     for seed in 0..40 {
         let platter = MemoryDisk::new();
         let (disk, _) = disk(&platter);
-        let mut machine = StateMachine::open(&disk).unwrap();
+        let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
         machine.apply([adding_keys(0, 0..2000)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         machine.apply([adding_keys(1, 2000..4000)]).await.unwrap();
@@ -178,13 +178,18 @@ async fn a_crash_while_an_image_is_replaced_leaves_the_old_or_the_new_one_whole(
         assert!(machine.get_snapshot_builder().await.build_snapshot().await.is_err());
         platter.crash(seed);
         let (disk, _) = super::disk(&platter);
-        let found = StateMachine::open(&disk).unwrap().watch().borrow().keys.len();
+        let found = StateMachine::open(&disk, Default::default())
+            .unwrap()
+            .watch()
+            .borrow()
+            .keys
+            .len();
         match found {
             2000 => old += 1,
             4000 => new += 1,
             other => panic!("seed {seed}: {other} keys"),
         }
-        let mut machine = StateMachine::open(&disk).unwrap();
+        let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
         machine.apply([adding_keys(2, 0..4000)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let header = image::header(&disk).unwrap().unwrap();
@@ -203,7 +208,7 @@ async fn a_damaged_image_is_not_started_with() {
     for piece in [true, false] {
         let platter = MemoryDisk::new();
         let (disk, _) = disk(&platter);
-        let mut machine = StateMachine::open(&disk).unwrap();
+        let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
         machine.apply([adding_keys(0, 0..10)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let kv = platter.open();
@@ -213,14 +218,14 @@ async fn a_damaged_image_is_not_started_with() {
             IMAGE.to_vec()
         };
         kv.write(vec![flipped(&kv, &key)]).unwrap();
-        assert!(StateMachine::open(&disk).is_err());
+        assert!(StateMachine::open(&disk, Default::default()).is_err());
     }
 }
 
 #[tokio::test]
 async fn commands_of_one_entry_are_answered_one_by_one() {
     let (disk, _) = disk(&MemoryDisk::new());
-    let mut machine = StateMachine::open(&disk).unwrap();
+    let mut machine = StateMachine::open(&disk, Default::default()).unwrap();
     let remove = |n| Command::RemoveKey { id: hash(n) };
     let payload = EntryPayload::Normal(vec![remove(1), add_key(1), remove(1)]);
     let answers = machine.apply([blank(0), Entry { payload, ..blank(1) }]).await.unwrap();

@@ -3,14 +3,14 @@
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::ClusterView;
 
-use crate::access::{Authorized, CLUSTER_STATUS};
+use crate::access::Authorized;
 use crate::endpoint::{Answer, Endpoint, Query, delete, get, post};
 use crate::permissions::Permission::{Administer, View};
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
-        get("/api/v1/cluster", View, CLUSTER_STATUS, "Shows the nodes of the cluster.", cluster),
+        get("/api/v1/cluster", View, "cluster status", "Shows the nodes of the cluster.", cluster),
         get("/api/v1/cluster/actors", View, "cluster actors", "Shows the supervision tree of every node.", actors),
         delete("/api/v1/cluster/nodes/{id}", Administer, "cluster remove", "Removes a node from the cluster permanently.", remove),
         post("/api/v1/cluster/nodes/{id}/drain", Administer, "cluster drain", "Moves all replica sets away from a node.", drain),

@@ -1,0 +1,175 @@
+//! Restores that only this process knows: those of a daemon without a majority, and that of a command with `--store`.
+//!
+//! Each is recorded in a control state in memory, so it is planned, carried out and shown by the same code as any other. It
+//! only reads the store. It keeps nothing from expiring there, and it ends with the process.
+
+use std::sync::Arc;
+
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::restores::is_to_archive;
+use headwater_cluster::{NodeId, RestoreState};
+use headwater_host::Lane;
+use headwater_model::{DeploymentName, eviction, limits};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::deployment::restore::Restore;
+use crate::tree::{Child, Link, Place, Subject};
+
+/// The number of a local restore is that of its node, followed by nine random digits. A cluster counts its own restores from 1.
+const NUMBERS_PER_NODE: u64 = 1_000_000_000;
+
+/// The only node that can know the restore; `None` for a restore of the cluster.
+pub fn node_of(restore: u64) -> Option<NodeId> {
+    (restore >= NUMBERS_PER_NODE).then_some(NodeId(restore / NUMBERS_PER_NODE))
+}
+
+/// The local restores of this process.
+pub struct LocalRestores {
+    ctx: NodeContext,
+    tree: Arc<Place>,
+    /// The oldest first.
+    all: Mutex<Vec<Local>>,
+}
+
+struct Local {
+    id: u64,
+    token: Option<u64>,
+    set: Arc<ReplicaSetContext>,
+    _actor: Option<Child>,
+}
+
+impl Local {
+    fn is_running(&self) -> bool {
+        let state = self.set.ctx.control.state();
+        state
+            .restores
+            .get(&self.id)
+            .is_some_and(|restore| restore.state == RestoreState::Running)
+    }
+
+    fn has_token(&self, name: &DeploymentName, token: Option<u64>) -> bool {
+        token.is_some() && self.token == token && self.set.id.deployment() == name
+    }
+}
+
+impl LocalRestores {
+    /// None yet. Their actors will be children of `tree`.
+    pub fn new(ctx: NodeContext, tree: Arc<Place>) -> LocalRestores {
+        LocalRestores {
+            ctx,
+            tree,
+            all: Mutex::default(),
+        }
+    }
+
+    /// A context for one new restore, with a copy of this node's control state.
+    pub async fn fork(&self) -> Result<NodeContext, Refusal> {
+        let ctx = &self.ctx;
+        let before = ctx.node.0 * NUMBERS_PER_NODE + ctx.host.entropy.number() % (NUMBERS_PER_NODE - 1);
+        let forked = ctx.control.fork(&ctx.host, |state| {
+            (state.restores, state.last_restore) = (Default::default(), before)
+        });
+        let control = forked.await.map_err(Refusal::internal)?;
+        Ok(NodeContext { control, ..ctx.clone() })
+    }
+
+    /// Keeps a restore that was created in the control state of `set`, and carries it out. Returns its number, or that of a
+    /// request with the same token that was faster.
+    pub fn adopt(&self, id: u64, token: Option<u64>, set: Arc<ReplicaSetContext>) -> Result<u64, Refusal> {
+        let (mut all, name) = (self.current(), set.id.deployment());
+        if let Some(first) = all.iter().find(|local| local.has_token(name, token)) {
+            return Ok(first.id);
+        }
+        let known = Vec::from_iter(all.iter().map(|local| (local.set.id.deployment(), local.is_running())));
+        if let Some(displaced) = room_for(name, &known)? {
+            all.remove(displaced);
+        }
+        let is_streamed = set
+            .ctx
+            .control
+            .state()
+            .restores
+            .get(&id)
+            .is_some_and(|restore| is_to_archive(id, restore));
+        let (subject, link) = (Subject::Set(set.id.clone()), Link::<Restore>::new(&self.ctx.host));
+        let _actor = (!is_streamed).then(|| self.tree.supervise(Lane::Data(all.len()), subject, &link, set.clone()));
+        all.push(Local { id, token, set, _actor });
+        Ok(id)
+    }
+
+    /// The numbers of the restores, the newest first.
+    pub fn ids(&self) -> Vec<u64> {
+        self.current().iter().rev().map(|local| local.id).collect()
+    }
+
+    /// The context whose control state has the restore.
+    pub fn by_id(&self, id: u64) -> Option<NodeContext> {
+        self.current()
+            .iter()
+            .find(|local| local.id == id)
+            .map(|local| local.set.ctx.clone())
+    }
+
+    /// The same for the restore that was ordered with a token.
+    pub fn by_token(&self, name: &DeploymentName, token: Option<u64>) -> Option<NodeContext> {
+        self.current()
+            .iter()
+            .find(|local| local.has_token(name, token))
+            .map(|local| local.set.ctx.clone())
+    }
+
+    /// The restores, without those of a deployment that was removed: another one may have got its name.
+    fn current(&self) -> MutexGuard<'_, Vec<Local>> {
+        let mut all = self.all.lock();
+        all.retain(|local| {
+            let created = |ctx: &NodeContext| {
+                Some(
+                    ctx.control
+                        .state()
+                        .deployments
+                        .get(local.set.id.deployment())?
+                        .created_ms,
+                )
+            };
+            created(&local.set.ctx) == created(&self.ctx)
+        });
+        all
+    }
+}
+
+/// Which of the `known` restores, each with its deployment and whether it runs, makes room for a new one.
+fn room_for(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<Option<usize>, Refusal> {
+    let busy = || {
+        let message = "this daemon runs too many restores by itself; wait for one of them, or cancel one";
+        Refusal::new(RefusalKind::Conflict, message)
+    };
+    if known.iter().filter(|one| **one == (name, true)).count() >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
+        return Err(busy());
+    }
+    if known.len() < limits::RESTORES_RUNNING_MAX {
+        return Ok(None);
+    }
+    let ended = known.iter().enumerate().filter(|(_, (_, runs))| !runs);
+    eviction::victim(ended.map(|(place, (of, _))| (of, place)))
+        .map(Some)
+        .ok_or_else(busy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deployment_has_a_share_and_no_running_restore_is_displaced() {
+        let [busy, other] = ["busy", "other"].map(|name| DeploymentName::new(name).unwrap());
+        let mut known = vec![(&busy, true); limits::RESTORES_RUNNING_PER_DEPLOYMENT];
+        assert!(room_for(&busy, &known).is_err());
+        assert_eq!(room_for(&other, &known).unwrap(), None);
+        known.resize(limits::RESTORES_RUNNING_MAX, (&other, true));
+        assert!(room_for(&other, &known).is_err());
+        known[3].1 = false;
+        assert_eq!(room_for(&other, &known).unwrap(), Some(3));
+    }
+}
