@@ -5,7 +5,9 @@ mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, WrappedKey};
+use headwater_model::{
+    DeploymentName, Epoch, Incarnation, NamespaceFilter, Optime, Phase, ReplicaSetId, SnapshotId, Ts, WrappedKey,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
@@ -60,6 +62,9 @@ pub enum Command {
         /// See [`crate::Deployment::directory`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         directory: Option<DeploymentName>,
+        /// It is set in the same command, so that no agent begins without it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        filter: Option<NamespaceFilter>,
     },
     /// Removes a deployment with its replica sets and snapshots; its running restores fail.
     RemoveDeployment { name: DeploymentName },
@@ -628,6 +633,11 @@ pub enum Command {
         end: bool,
         recipients: Vec<String>,
     },
+    /// Changes which collections of a deployment are backed up.
+    SetFilter {
+        name: DeploymentName,
+        filter: NamespaceFilter,
+    },
 }
 
 impl Command {
@@ -643,7 +653,10 @@ impl Command {
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
                 Level::THIRD
             }
+            Command::PublishRepair { repaired, .. } if repaired.is_copy => Level::THIRD,
             Command::RecordMembers { .. }
+            | Command::AddDeployment { filter: Some(_), .. }
+            | Command::SetFilter { .. }
             | Command::SetHeadStop { .. }
             | Command::Copy(_)
             | Command::AlertReached { .. } => Level::THIRD,

@@ -75,6 +75,7 @@ pub async fn protect(world: &World) {
             snapshot_interval_seconds: Some(world.parts.draw.snapshot_interval_s),
             encrypt: None,
             stop_balancer: false,
+            filter: None,
         };
         match ask(world, at, UserRequest::Add(request)).await {
             // A conflict means that an earlier request was carried out and only its answer was lost.

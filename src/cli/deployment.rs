@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_config::quantity::{duration_text, milliseconds};
-use headwater_model::DeploymentName;
+use headwater_model::pattern::Pattern;
+use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, SourceChanged};
 use serde_json::json;
 use tokio::time::Instant;
@@ -53,6 +54,8 @@ pub enum Deployment {
         /// consistent without it. `schedule set` changes it later
         #[arg(long)]
         stop_balancer: bool,
+        #[command(flatten)]
+        filter: Filter,
     },
     /// Change the connection string: a new password, other hosts or options, a renamed replica set
     ///
@@ -62,6 +65,7 @@ pub enum Deployment {
   headwater deployment update shop --uri mongodb://backup:NEW@db1,db2/?replicaSet=rs0
   HEADWATER_SOURCE_URI=mongodb://… headwater deployment update shop
   headwater deployment update shop --uri mongodb://new1/?replicaSet=rs0 --new-source\n")]
+    #[command(mut_arg("uri", |uri| uri.required_unless_present_any(["ns_include", "ns_exclude", "ns_all"])))]
     Update {
         /// Deployment
         #[arg(add = complete::deployments())]
@@ -71,6 +75,11 @@ pub enum Deployment {
         /// Use another source, or one that lost its oplog: everything is copied again, and the snapshots stay
         #[arg(long)]
         new_source: bool,
+        #[command(flatten)]
+        filter: Filter,
+        /// Remove the filter, and back up every collection
+        #[arg(long, conflicts_with_all = ["ns_include", "ns_exclude"])]
+        ns_all: bool,
     },
     /// List the deployments
     List,
@@ -127,6 +136,27 @@ pub enum Deployment {
     },
 }
 
+/// The options that choose the collections of a backup.
+#[derive(Debug, Args)]
+pub struct Filter {
+    /// Back up only these namespaces: db.coll or db.*; may be repeated. Together with --ns-exclude it replaces any earlier filter
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::new)]
+    ns_include: Vec<Pattern>,
+    /// Leave these namespaces out of the backup; may be repeated
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::new)]
+    ns_exclude: Vec<Pattern>,
+}
+
+impl Filter {
+    fn given(self) -> Option<NamespaceFilter> {
+        Some(NamespaceFilter {
+            include: self.ns_include,
+            exclude: self.ns_exclude,
+        })
+        .filter(|filter| !filter.is_empty())
+    }
+}
+
 fn interval_seconds(text: &str) -> Result<u64, String> {
     let ms = milliseconds(text).map_err(|e| e.to_string())?;
     if ms < 60_000 {
@@ -148,6 +178,7 @@ impl Deployment {
                 encrypt,
                 no_encrypt,
                 stop_balancer,
+                filter,
             } => {
                 let request = AddDeployment {
                     name,
@@ -155,6 +186,7 @@ impl Deployment {
                     snapshot_interval_seconds: snapshot_interval,
                     encrypt: (encrypt || no_encrypt).then_some(encrypt),
                     stop_balancer,
+                    filter: filter.given(),
                 };
                 let view: DeploymentView = client.post("/api/v1/deployments", &request).await?;
                 format.print(&until_reached(client, view).await, added)
@@ -163,8 +195,23 @@ impl Deployment {
                 name,
                 source,
                 new_source,
+                filter,
+                ns_all,
             } => {
-                let uri = source.read()?;
+                let filter = filter.given().or(ns_all.then(NamespaceFilter::default));
+                // A variable that is set for all commands must not change the source along with the filter.
+                let uri = (filter.is_none() || source.is_on_command_line() || new_source)
+                    .then(|| source.read())
+                    .transpose()?;
+                // The filter comes first, so that a new source is never read without it.
+                if let Some(filter) = filter {
+                    let view: DeploymentView = client.post(&format!("{}/filter", one(&name)), &filter).await?;
+                    match uri {
+                        Some(_) => eprintln!("{}", filtered(&view)),
+                        None => return format.print(&view, filtered),
+                    }
+                }
+                let uri = uri.unwrap_or_default();
                 let request = ChangeSource { uri, new_source };
                 let changed: SourceChanged = client.post(&format!("{}/source", one(&name)), &request).await?;
                 format.print(&changed, updated)
@@ -277,7 +324,14 @@ fn added(view: &DeploymentView) -> String {
             format!("{name} is added ({uri}); it is protected once an agent has reached it.\nnext: headwater status")
         }
     };
-    text + &remarks(view) + &status::versions(&view.replica_sets)
+    text + &status::filter_line(name, &view.filter) + &remarks(view) + &status::versions(&view.replica_sets)
+}
+
+fn filtered(DeploymentView { name, filter, .. }: &DeploymentView) -> String {
+    format!(
+        "From now on the backup of {name} keeps {filter}. Earlier points in time stay as they are.\nCollections that enter it are \
+         missing until they are copied; `headwater status` names them."
+    )
 }
 
 fn updated(changed: &SourceChanged) -> String {
@@ -343,6 +397,7 @@ fn show(view: &DeploymentView, format: Format) -> Outcome {
             ("kind", view.kind.clone()),
             ("state", state(view)),
             ("source", view.uri.clone()),
+            ("backs up", view.filter.to_string()),
             ("snapshots every", interval(view)),
             ("encrypted", encrypted(view)),
         ];

@@ -168,6 +168,7 @@ impl Quickstart {
             snapshot_interval_seconds: None,
             encrypt: None,
             stop_balancer: false,
+            filter: None,
         };
         let failure: Failure = match client.post("/api/v1/deployments", &request).await {
             Err(failure) if failure.exit == Exit::Conflict => failure,

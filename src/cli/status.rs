@@ -6,8 +6,8 @@ use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
-use headwater_model::DeploymentName;
 use headwater_model::server_version::Support;
+use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
@@ -70,6 +70,7 @@ fn text(status: &StatusView) -> String {
     out.push_str(&versions(&status.replica_sets));
     out.push_str(&storage(&status.replica_sets));
     out.push_str(&comparisons(&status.replica_sets));
+    out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
     out.extend(status.copies.iter().map(copy_text));
     for locks in &status.locks {
         out.push_str(&match &locks.until {
@@ -92,6 +93,14 @@ fn text(status: &StatusView) -> String {
         out.push_str(&format!("\nalert {} since {}: {what}{seen}", alert.id, alert.begun));
     }
     out
+}
+
+/// A line that names the filter of a deployment, if it has one.
+pub fn filter_line(name: &DeploymentName, filter: &NamespaceFilter) -> String {
+    match filter.is_empty() {
+        true => String::new(),
+        false => format!("\n{name}: its filter keeps {filter}"),
+    }
 }
 
 const HEADER: [&str; 6] = [

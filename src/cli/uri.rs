@@ -29,6 +29,11 @@ pub struct Source {
 }
 
 impl Source {
+    /// Whether a flag gives it, and not only the variable.
+    pub fn is_on_command_line(&self) -> bool {
+        self.uri_file.is_some() || self.uri != typed::variable("HEADWATER_SOURCE_URI")
+    }
+
     /// The connection string with its password.
     pub fn read(&self) -> Outcome<String> {
         const NAMES: Names = Names {

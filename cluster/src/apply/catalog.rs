@@ -27,6 +27,7 @@ pub fn placeholder_deployment(now_ms: i64) -> Option<Deployment> {
         balancer: Balancer::default(),
         stored_as: BTreeMap::new(),
         directory: None,
+        filter: None,
     })
 }
 

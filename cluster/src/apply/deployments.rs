@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, WrappedKey, limits, redact};
+use headwater_model::{DeploymentName, Incarnation, NamespaceFilter, ReplicaSetId, WrappedKey, limits, redact};
 
 use super::{replica_sets, restores, schedules};
 use crate::queries::deployments::find;
@@ -78,8 +78,18 @@ pub(crate) fn add(
         balancer: Balancer::default(),
         stored_as: BTreeMap::new(),
         directory: directory.cloned(),
+        filter: None,
     };
     state.deployments.insert(name.clone(), deployment);
+    Ok(Response::Done)
+}
+
+pub(crate) fn set_filter(state: &mut State, name: &DeploymentName, filter: &NamespaceFilter) -> Answer {
+    let deployment = find(state, name)?;
+    // An empty filter stays recorded after another one, since agents must announce it to the heads.
+    if deployment.filter.is_some() || !filter.is_empty() {
+        deployment.filter = Some(filter.clone());
+    }
     Ok(Response::Done)
 }
 

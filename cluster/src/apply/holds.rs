@@ -114,6 +114,7 @@ mod tests {
             created_ms: 0,
             key: None,
             directory: None,
+            filter: None,
         };
         assert!(!apply(&mut state, &add).is_refused());
         state

@@ -55,6 +55,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             created_ms,
             key,
             directory,
+            filter,
         } => deployments::add(
             state,
             name,
@@ -63,7 +64,13 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             *created_ms,
             key.as_ref(),
             directory.as_ref(),
-        ),
+        )
+        .and_then(|added| {
+            filter
+                .as_ref()
+                .map_or(Ok(added), |filter| deployments::set_filter(state, name, filter))
+        }),
+        Command::SetFilter { name, filter } => deployments::set_filter(state, name, filter),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
         Command::Copy(command) => copies::carry_out(state, command),

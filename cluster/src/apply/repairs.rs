@@ -41,6 +41,9 @@ pub(crate) fn publish(state: &mut State, set: &ReplicaSetId, epoch: Epoch, repai
     snapshots::complete(state, set, id, epoch, image, repaired.stored_bytes, at_ms)?;
     integrity::record_head_image(state, set, id);
     replica_sets::find(state, set)?.recovery_image = Some(image.clone());
+    if repaired.is_copy {
+        return Ok(Response::Done);
+    }
     let repairs = &mut state.integrity.get_or_default(set).repairs;
     if repairs.len() >= limits::REPAIRS_KEPT_PER_SET {
         repairs.remove(0);

@@ -1,6 +1,6 @@
 //! Finds a deployment, and its directory in the store.
 
-use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId};
 
 use crate::records::deployments::Deployment;
 use crate::records::response::{RefusalKind, Response};
@@ -15,6 +15,11 @@ pub(crate) fn find<'a>(state: &'a mut State, name: &DeploymentName) -> Result<&'
 }
 
 impl State {
+    /// The filter of a deployment; `None` if it never had one.
+    pub fn filter_of(&self, name: &DeploymentName) -> Option<&NamespaceFilter> {
+        self.deployments.get(name)?.filter.as_ref()
+    }
+
     /// The name under which the store has a deployment; `None` if there is no such deployment.
     pub fn directory_of<'a>(&'a self, name: &'a DeploymentName) -> Option<&'a DeploymentName> {
         Some(self.deployments.get(name)?.directory.as_ref().unwrap_or(name))

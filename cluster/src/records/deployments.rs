@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, WrappedKey};
+use headwater_model::{DeploymentName, NamespaceFilter, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use super::balancer::Balancer;
@@ -35,4 +35,7 @@ pub struct Deployment {
     /// its name, or it left the trash under a new one. Since level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<DeploymentName>,
+    /// The collections that are backed up; `None` if it never had a filter. Since level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<NamespaceFilter>,
 }

@@ -49,6 +49,10 @@ pub struct RepairedImage {
     pub completed_ms: i64,
     /// One of the differences, for users.
     pub example: String,
+    /// Whether it only adds collections that entered the backup. Earlier images show that they lack those, so they were not
+    /// wrong, and their oplog can be replayed across this one. Since level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
 }
 
 /// The kind of a check.

@@ -72,6 +72,7 @@ fn a_password_is_not_in_the_catalog_and_is_given_again() {
         created_ms: 1,
         key: None,
         directory: None,
+        filter: None,
     };
     let (uri, other) = (
         "mongodb://backup:secret@db:27017/?replicaSet=rs0",

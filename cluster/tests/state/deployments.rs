@@ -26,6 +26,7 @@ fn adding_a_deployment_again_is_harmless_and_another_one_of_its_name_is_refused(
         created_ms: 5,
         key: key.clone(),
         directory: None,
+        filter: None,
     };
     assert_eq!(apply(&mut state, &later), Response::Done);
     assert_eq!(
@@ -40,6 +41,7 @@ fn adding_a_deployment_again_is_harmless_and_another_one_of_its_name_is_refused(
         created_ms: 5,
         key,
         directory: None,
+        filter: None,
     };
     assert_eq!(apply(&mut state, &other).refusal(), Some(RefusalKind::Conflict));
 }

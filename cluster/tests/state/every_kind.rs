@@ -217,6 +217,13 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             end: false,
             recipients: vec!["slack".to_owned()],
         },
+        Command::SetFilter {
+            name: deployment(),
+            filter: headwater_model::NamespaceFilter {
+                include: Vec::new(),
+                exclude: vec!["shop.logs".to_owned().try_into().unwrap()],
+            },
+        },
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -301,10 +308,11 @@ fn name(command: &Command) -> &'static str {
         Command::RecordLocks(_) => NAMES[68],
         Command::Copy(_) => NAMES[69],
         Command::AlertReached { .. } => NAMES[70],
+        Command::SetFilter { .. } => NAMES[71],
     }
 }
 
-pub const NAMES: [&str; 71] = [
+pub const NAMES: [&str; 72] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -376,4 +384,5 @@ pub const NAMES: [&str; 71] = [
     "RecordLocks",
     "Copy",
     "AlertReached",
+    "SetFilter",
 ];

@@ -201,6 +201,7 @@ pub fn any(rng: &mut StdRng) -> Command {
             created_ms: 1,
             key: rng.gen_bool(0.5).then(|| samples::wrapped(1)),
             directory: None,
+            filter: None,
         },
         // Rarely, because little is left to test after a removal.
         1 if rng.gen_bool(0.1) => Command::RemoveDeployment { name },

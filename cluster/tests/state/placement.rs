@@ -29,6 +29,7 @@ fn owning(counts: [usize; 3]) -> State {
                 created_ms: 1,
                 key: None,
                 directory: None,
+                filter: None,
             };
             done(&mut state, &add);
             let register = Command::RegisterReplicaSet {

@@ -50,6 +50,7 @@ pub fn add() -> Command {
         created_ms: 1_795_343_068_000,
         key: Some(wrapped(1)),
         directory: None,
+        filter: None,
     }
 }
 
@@ -328,6 +329,7 @@ pub fn repair(id: &str, seconds: u32) -> Command {
             stored_bytes: 7,
             completed_ms: i64::from(seconds) * 1000,
             example: "shop.orders: the document with _id 7 is missing in the backup".to_owned(),
+            is_copy: false,
         },
     }
 }

@@ -9,7 +9,7 @@ use headwater_oplog::raw::{self, BsonFault, Writer};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::comparison::{
     CompareOrder, CompareOutcome, CompareRead, CompareReport, ComparedMember, ContentDigest, DocumentsRead,
-    FINGERPRINT, IdRange, LENGTH, Layout, Wanted,
+    FINGERPRINT, IdRange, LENGTH, Layout, Wanted, is_page_full,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -199,8 +199,16 @@ impl Answer<'_> {
         self.digest = ContentDigest::default();
         let mut asked = Instant::now();
         let version = &self.ctx.server_version;
-        let mut batches = self.node.stored_batches(&read.db, find(read, at)?, version).await?;
-        while let Some(batch) = batches.next().await? {
+        let mut command = find(read, at)?;
+        if let Some(place) = self.place_in_capped(read).await? {
+            command.append(cstr!("$_requestResumeToken"), true);
+            command.append(cstr!("$_resumeAfter"), place);
+        }
+        let mut batches = self.node.stored_batches(&read.db, command, version).await?;
+        let (is_page, mut total) = (matches!(read.wanted, Wanted::Page { .. }), 0);
+        while !(is_page && is_page_full(self.digest.documents, total))
+            && let Some(batch) = batches.next().await?
+        {
             let (took, mut bytes) = (asked.elapsed(), 0);
             for document in batch.documents()? {
                 let document = document?.as_bytes();
@@ -209,12 +217,37 @@ impl Answer<'_> {
             }
             // The pause is at least as long as the read, so the slower the source answers, the less it is asked.
             tokio::time::sleep(self.ctx.rate.pause(bytes).max(took)).await;
-            asked = Instant::now();
+            (asked, total) = (Instant::now(), total + bytes);
         }
         match at {
             Some(at) => Ok(at),
             None => Ok(self.node.newest(ReadConcern::Majority).await?.ts),
         }
+    }
+
+    /// Where a page of a capped collection begins on this member. If the last document of the page before was evicted, so were all
+    /// earlier ones, and the page begins with the collection.
+    async fn place_in_capped(&self, read: &DocumentsRead) -> Result<Option<RawDocumentBuf>, SourceError> {
+        let Wanted::Page {
+            after: Some(after),
+            is_capped: true,
+        } = &read.wanted
+        else {
+            return Ok(None);
+        };
+        let wanted = Wanted::Copies(vec![after.clone()]);
+        let mut command = find(&DocumentsRead { wanted, ..read.clone() }, None)?;
+        command.append(cstr!("projection"), rawdoc! { "_id": 1 });
+        command.append(cstr!("showRecordId"), true);
+        let Some(batch) = self.node.batches(&read.db, command, None).await?.next().await? else {
+            return Ok(None);
+        };
+        let Some(found) = batch.documents()?.next().transpose()? else {
+            return Ok(None);
+        };
+        Ok(Some(
+            rawdoc! { "$recordId": found.get_i64("$recordId").map_err(SourceError::answer)? },
+        ))
     }
 
     async fn add(&mut self, read: &DocumentsRead, document: &[u8]) -> Result<(), Failure> {
@@ -226,7 +259,7 @@ impl Answer<'_> {
                 self.push(&summary(document, fingerprint).map_err(SourceError::answer)?)
                     .await
             }
-            Wanted::Copies(_) => self.push(document).await,
+            Wanted::Copies(_) | Wanted::Page { .. } => self.push(document).await,
         }
     }
 
@@ -268,6 +301,18 @@ fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceEr
     };
     match &read.wanted {
         Wanted::Digest(range) | Wanted::Fingerprints(range) => restrict(&mut command, read.layout, range)?,
+        Wanted::Page { after, is_capped } => {
+            let from = after.clone().filter(|_| !is_capped);
+            if from.is_some() {
+                restrict(&mut command, read.layout, &IdRange { from, to: None })?;
+            }
+            // Buckets are stored in the order of `_id`.
+            if *is_capped || read.layout == Layout::Buckets {
+                command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
+            } else if after.is_none() {
+                command.append(cstr!("hint"), rawdoc! { "_id": 1 });
+            }
+        }
         Wanted::Copies(ids) => {
             let ids = documents::ids(ids).map_err(SourceError::answer)?;
             command.append(cstr!("filter"), rawdoc! { "_id": { "$in": ids } });

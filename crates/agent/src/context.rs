@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_host::Host;
-use headwater_model::{Incarnation, Optime, ReplicaSetId, Ts};
+use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId, Ts};
 use headwater_protocol::agent::{BalancerReport, NoopEntry, Refusal, RefusalKind, ScanProgress, StreamFault};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,6 +37,8 @@ pub struct StreamContext {
     pub status: Status,
     /// Limits how fast the scans of all streams read.
     pub rate: Arc<SharedRate>,
+    /// What is left out; `None` if the deployment never had a filter.
+    pub filter: Option<NamespaceFilter>,
 }
 
 /// Why a stream ended.

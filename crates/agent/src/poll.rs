@@ -55,6 +55,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             looked: Some(looked),
             members: state.members,
             only_secondary: state.only_secondary,
+            filter: ctx.filter.clone(),
         };
         let asked = Instant::now();
         let reply = ctx.service.poll(&ctx.set, &request);

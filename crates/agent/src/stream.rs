@@ -141,6 +141,7 @@ impl Stream {
             sends_leaves: reply.level > 1,
             status: Status::with(self.stalls.clone()),
             rate: self.rate.clone(),
+            filter: reply.filter.clone(),
         };
         ctx.status.source_at(request.oplog_last);
         hold(Arc::new(ctx), reply).await
@@ -202,6 +203,7 @@ impl Stream {
             oplog_last: node.newest(ReadConcern::Majority).await?,
             members: node.hello().await?.members,
             shard: node.shard().await?,
+            can_filter: true,
         };
         if let (Some(shard), None) = (&request.shard, &self.order.member) {
             tracing::warn!(
@@ -250,6 +252,7 @@ impl Stream {
             looked: Some(Looked::default()),
             members: Vec::new(),
             only_secondary: None,
+            filter: None,
         };
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {

@@ -9,7 +9,7 @@ use headwater_backup::node::trash::Eraser;
 use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
 use headwater_cluster::{Command, Deployment, Level, State, holds};
-use headwater_model::{DeploymentName, KeyName, limits, redact};
+use headwater_model::{DeploymentName, KeyName, NamespaceFilter, limits, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::objects::tidied;
@@ -70,6 +70,11 @@ impl Deployments {
     /// string, as by [`Deployments::change_source`].
     pub async fn add_deployment(&self, request: AddDeployment) -> Result<DeploymentView, Refusal> {
         let uri = self.checked_uri(&request.uri)?;
+        request
+            .filter
+            .iter()
+            .try_for_each(NamespaceFilter::check)
+            .map_err(Refusal::invalid)?;
         let state = self.ctx.control.state();
         let known = state.deployments.get(&request.name);
         // A deployment that was recovered from a store has no secrets, and waits for its connection string.
@@ -100,6 +105,10 @@ impl Deployments {
             created_ms: self.ctx.now_ms(),
             key,
             directory,
+            // Without a filter, daemons of earlier releases can read the command.
+            filter: request
+                .filter
+                .filter(|filter| !filter.is_empty() || state.filter_of(&name).is_some()),
         };
         submit(&self.ctx.control, command).await?;
         if request.stop_balancer {
@@ -130,6 +139,14 @@ impl Deployments {
         {
             return conflict(format!(
                 "{name} exists already with another interval: `headwater schedule set {name} --interval …` changes it"
+            ));
+        }
+        if request
+            .filter
+            .is_some_and(|wanted| wanted != known.filter.clone().unwrap_or_default())
+        {
+            return conflict(format!(
+                "{name} exists already with another filter: `headwater deployment update {name}` changes it"
             ));
         }
         let change = ChangeSource {
@@ -186,6 +203,33 @@ impl Deployments {
                 .spawn(async move { tidied("the objects of a removed deployment", erased.await) });
         }
         Ok(())
+    }
+
+    /// Changes which collections are backed up. Earlier points in time keep what they have.
+    pub async fn set_filter(&self, name: &DeploymentName, filter: NamespaceFilter) -> Result<DeploymentView, Refusal> {
+        filter.check().map_err(Refusal::invalid)?;
+        let mut agents = self
+            .deployment(name)
+            .await?
+            .replica_sets
+            .into_iter()
+            .filter_map(|set| set.agent);
+        if let Some(old) = agents.find(|agent| ["0.1.", "0.2."].iter().any(|series| agent.version.starts_with(series)))
+        {
+            let message = format!(
+                "the agent on {} runs {}, which has no filters; upgrade it first",
+                old.host, old.version
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        self.change_deployment(
+            name,
+            Command::SetFilter {
+                name: name.clone(),
+                filter,
+            },
+        )
+        .await
     }
 
     /// Changes a deployment by a command that needs no decision here, and shows the result.

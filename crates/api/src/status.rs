@@ -64,6 +64,7 @@ impl StatusViews {
             }),
             backup: Some(health),
             replica_sets,
+            filter: deployment.filter.clone().unwrap_or_default(),
         })
     }
 

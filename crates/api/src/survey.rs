@@ -190,6 +190,7 @@ impl StatusViews {
                 name: name.clone(),
                 state: health.state,
                 troubles: health.troubles,
+                filter: state.filter_of(name).cloned().unwrap_or_default(),
             }
         });
         let deployments = deployments.collect();
@@ -389,6 +390,12 @@ impl StatusViews {
             .any(|condition| condition.state == BackupState::Stopped)
         {
             conditions.extend(facts.conditions());
+            if let Some((since, text)) = set.live_status.uncovered() {
+                conditions.push(Condition::hindered(
+                    facts.now_ms - since.elapsed().as_millis() as i64,
+                    text,
+                ));
+            }
         }
         let working = conditions
             .iter()

@@ -6,6 +6,7 @@
 //! `{db, coll, options: {…}, indexes: [{…}], mixedSchema: true, nextPlace: int64, layers: [{id: Binary(32),
 //! level: int32, records: int64, bytes: int64, last: Binary, plain: bool}], amount: [documents, bytes]}`, layers bottom first.
 //! `mixedSchema` is usually missing. `amount` is there from feature level 3 on, unless the layers are settled.
+//! `partial: true` marks a collection whose documents the backup lacks.
 
 use std::sync::Arc;
 
@@ -32,6 +33,8 @@ struct StoredCollection {
     layers: Vec<StoredLayer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     amount: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    partial: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -107,6 +110,7 @@ fn encode(definition: &Definition) -> Result<Vec<u8>, String> {
             })
             .collect(),
         amount: definition.amount.map(|amount| (amount.documents, amount.bytes)),
+        partial: definition.is_partial,
     };
     bson::serialize_to_vec(&stored).map_err(|e| e.to_string())
 }
@@ -136,6 +140,7 @@ fn decode(key: &[u8], value: &[u8]) -> Result<Definition, String> {
         next_place: u64::try_from(stored.next_place).map_err(|_| format!("{uuid}: a place is negative"))?,
         amount: stored.amount.map(|(documents, bytes)| Amount { documents, bytes }),
         layers: stored.layers.into_iter().map(layer).collect::<Result<_, _>>()?,
+        is_partial: stored.partial,
     })
 }
 
@@ -200,6 +205,7 @@ mod tests {
             mixed_schema: false,
             next_place: 5,
             layers: vec![layer],
+            is_partial: false,
         }
     }
 

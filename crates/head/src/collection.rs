@@ -38,6 +38,10 @@ pub struct Collection {
     pub(crate) indexes: Vec<Bytes>,
     /// Whether a `collMod` has marked it; see [`Collection::has_mixed_schema`].
     pub(crate) mixed_schema: bool,
+    /// See [`Collection::is_partial`].
+    pub(crate) is_partial: bool,
+    /// The inserts that the agent has left out since the head was opened.
+    pub(crate) omitted_inserts: u64,
     capped: bool,
     pub(crate) next_place: u64,
     pub(crate) layers: Vec<Layer>,
@@ -135,6 +139,8 @@ pub struct Definition {
     pub layers: Vec<Layer>,
     /// What the layers hold, if they are not settled and it is known.
     pub amount: Option<Amount>,
+    /// See [`Collection::is_partial`]. Its layers are then those of an unfinished copy.
+    pub is_partial: bool,
 }
 
 impl Definition {
@@ -150,6 +156,7 @@ impl Definition {
             next_place: 0,
             layers: Vec::new(),
             amount: None,
+            is_partial: false,
         }
     }
 }
@@ -165,6 +172,7 @@ impl Collection {
             next_place,
             layers,
             amount,
+            is_partial,
         } = definition;
         Collection {
             capped: is_capped(&options),
@@ -173,6 +181,8 @@ impl Collection {
                 |known| known.documents,
             ),
             running: amount,
+            is_partial,
+            omitted_inserts: 0,
             is_live: false,
             uuid,
             namespace,
@@ -201,6 +211,7 @@ impl Collection {
             next_place: self.next_place,
             layers: self.layers.clone(),
             amount: self.amount(),
+            is_partial: self.is_partial,
         }
     }
 
@@ -229,6 +240,11 @@ impl Collection {
     /// (`collMod` with `timeseriesBucketsMayHaveMixedSchemaData`).
     pub fn has_mixed_schema(&self) -> bool {
         self.mixed_schema || RawDocument::from_bytes(&self.options).is_ok_and(shows_mixed_schema)
+    }
+
+    /// Whether the backup lacks its documents: the filter leaves it out, or did so and it is not copied yet. It cannot be read.
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
     }
 
     /// Whether its documents are kept. Otherwise they are only counted, and cannot be read.

@@ -90,6 +90,11 @@ pub enum HeadError {
     /// The head was opened for some collections only, and this is not one of them.
     #[error("the documents of {0} were not read; report this")]
     OnlyCounted(Namespace),
+    /// See [`crate::Collection::is_partial`].
+    #[error(
+        "the backup lacks the documents of {0} at that time: its filter left them out, or they were not copied yet. Choose another time; `headwater deployment show` has the present filter"
+    )]
+    Partial(Namespace),
     /// The head has no such collection.
     #[error("collection {0} is not in this head")]
     UnknownCollection(CollectionUuid),

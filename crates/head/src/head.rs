@@ -1,6 +1,7 @@
 //! The head itself: its collections, the interpreter of oplog entries, and the last entry applied.
 
 mod count;
+mod coverage;
 mod doubts;
 mod effects;
 mod jobs;
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter, Optime, Ts};
 use headwater_oplog::effect::Effect;
 use headwater_oplog::entry::{self, Entry};
 use headwater_oplog::interpret::{Interpreter, Lookahead};
@@ -32,7 +33,7 @@ use crate::catalog;
 use crate::collection::{Collection, Definition, Tally};
 use crate::error::{HeadError, HeadFault};
 use crate::image::{self, Image};
-use crate::live::Live;
+use crate::live::{Counts, Live};
 use crate::repair::Corrections;
 use crate::scan::{self, Digest, Scan};
 use crate::stack;
@@ -41,6 +42,7 @@ use doubts::Doubts;
 use unknown::UnknownCollections;
 
 pub use count::Count;
+pub use coverage::NextPage;
 pub use unknown::UnknownCollection;
 
 /// Decides whether a head keeps the documents of a collection.
@@ -65,6 +67,12 @@ pub struct Head {
     applied: Optime,
     consistent_from: Option<Optime>,
     collections: BTreeMap<CollectionUuid, Collection>,
+    /// See [`Head::filter`].
+    filter: NamespaceFilter,
+    /// Whether any collection was partial since the head was opened. Otherwise no change needs to look for that.
+    had_partial: bool,
+    /// See [`Head::take_coverage_change`].
+    coverage_change: Counts,
     /// `None`: documents of all collections are kept. See [`Head::open_part`].
     keep_documents: Option<Keep>,
     /// `None`: all documents are changed. See [`Head::follow_only`].
@@ -113,6 +121,9 @@ impl Head {
             applied: begin.tail_after,
             consistent_from: None,
             collections: BTreeMap::new(),
+            filter: NamespaceFilter::default(),
+            had_partial: false,
+            coverage_change: Counts::default(),
             keep_documents: None,
             followed: None,
             live: Live::default(),
@@ -148,6 +159,7 @@ impl Head {
         let mut head = Head::new(blocks, &image.source_version, begin)?;
         head.consistent_from = image.consistent_from;
         head.keep_documents = kept;
+        head.filter = image.filter;
         for definition in catalog::read(&head.blocks, image.catalog.as_ref()).await? {
             head.insert(definition);
         }
@@ -175,6 +187,11 @@ impl Head {
         let generation = self.new_generation();
         self.drop_collection(definition.uuid);
         let mut collection = Collection::new(definition, generation);
+        if collection.is_partial || !self.filter.includes(collection.namespace()) {
+            // An image keeps the layers of an unfinished copy only for the head that writes them.
+            collection.clear(generation);
+            (collection.is_partial, self.had_partial) = (true, true);
+        }
         let is_kept = |keep: &Keep| keep(collection.uuid(), collection.namespace());
         if !self.keep_documents.as_ref().is_none_or(is_kept) {
             collection.tally = Some(Tally::default());
@@ -199,7 +216,7 @@ impl Head {
 
     fn is_live(&self, collection: &Collection) -> bool {
         let is_purged = |purges: &Purges| purges(collection.namespace());
-        collection.is_users() && !self.purges.as_ref().is_some_and(is_purged)
+        collection.is_users() && !collection.is_partial && !self.purges.as_ref().is_some_and(is_purged)
     }
 
     /// Counts of the users' data at the source, without collections that they empty on purpose.
@@ -263,6 +280,9 @@ impl Head {
                     found: at,
                 })
             };
+        }
+        if let Some(read) = &read {
+            self.follow_filter(read)?;
         }
         if at.ts <= self.begin_applying.ts {
             self.interpreter.remember(&entry)?;
@@ -350,6 +370,7 @@ impl Head {
     fn known(&self, uuid: CollectionUuid) -> Result<&Collection, HeadError> {
         let collection = self.collections.get(&uuid).ok_or(HeadError::UnknownCollection(uuid))?;
         match collection.has_documents() {
+            _ if collection.is_partial => Err(HeadError::Partial(collection.namespace().clone())),
             true => Ok(collection),
             false => Err(HeadError::OnlyCounted(collection.namespace().clone())),
         }

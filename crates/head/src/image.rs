@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Incarnation, Optime, ReplicaSetId};
+use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId};
 use headwater_protocol::slices::optime_bson;
 use headwater_store::blocks::Blocks;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,8 @@ pub struct Image {
     pub catalog: Option<Root>,
     /// The tree of open transaction entries.
     pub open_transactions: Option<Root>,
+    /// The collections that were backed up at that time.
+    pub filter: NamespaceFilter,
 }
 
 /// Counts of an image's content. A collection of several layers adds its running count. Before feature level 3 images had
@@ -80,6 +82,8 @@ struct StoredImage {
     totals: Totals,
     catalog: Option<StoredRoot>,
     open_transactions: Option<StoredRoot>,
+    #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
+    filter: NamespaceFilter,
 }
 
 impl Image {
@@ -98,6 +102,7 @@ impl Image {
             totals: self.totals,
             catalog: self.catalog.as_ref().map(StoredRoot::from),
             open_transactions: self.open_transactions.as_ref().map(StoredRoot::from),
+            filter: self.filter.clone(),
         };
         bson::serialize_to_vec(&stored).map_err(|e| HeadError::Image(e.to_string()))
     }
@@ -128,6 +133,7 @@ impl Image {
             totals: stored.totals,
             catalog: root(stored.catalog)?,
             open_transactions: root(stored.open_transactions)?,
+            filter: stored.filter,
         })
     }
 }
@@ -235,6 +241,7 @@ mod tests {
                 last: Bytes::from_static(b"last"),
             }),
             open_transactions: None,
+            filter: Default::default(),
         }
     }
 

@@ -22,7 +22,18 @@ pub struct Live {
     pub databases: BTreeMap<String, u64>,
 }
 
+/// Numbers of documents, collections and databases.
+pub type Counts = [i64; 3];
+
 impl Live {
+    pub(crate) fn counts(&self) -> Counts {
+        [
+            self.documents as i64,
+            self.collections as i64,
+            self.databases.len() as i64,
+        ]
+    }
+
     /// Counts a document that was inserted (`true`) or deleted.
     pub(crate) fn count(&mut self, collection: &mut Collection, is_insert: bool) {
         let before = documents_of(collection);

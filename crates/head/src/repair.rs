@@ -34,6 +34,13 @@ pub(crate) struct Corrections {
     pub omitted: Option<(CollectionUuid, Arc<BTreeSet<BlockId>>)>,
     /// The lost subtrees that the corrections replace.
     pub replaced: BTreeMap<CollectionUuid, BTreeSet<BlockId>>,
+    /// The partial collections that are being copied, each with whether it has its last page.
+    pub copies: BTreeMap<CollectionUuid, bool>,
+    /// The collection of which a page is being read, with its effects since then.
+    pub page: Option<(CollectionUuid, Vec<Effect>)>,
+    /// In a capped collection, the document after which the next page begins, and whether its `_id` was inserted again. That
+    /// moves it to the end, so the page would skip documents.
+    pub bound: Option<(CollectionUuid, DocumentKey, bool)>,
     /// Whether an entry could not be applied to a correction, which is then out of date.
     pub is_void: bool,
 }
@@ -99,6 +106,10 @@ impl Corrections {
 
     /// Follows an effect on this collection.
     pub fn follow(&mut self, collection: CollectionUuid, effect: &Effect) {
+        self.follow_bound(effect);
+        if let Some((_, effects)) = self.page.as_mut().filter(|(of, _)| *of == collection) {
+            effects.push(effect.clone());
+        }
         match effect {
             Effect::Put { key, doc, .. } => self.change(collection, key, || whole(doc)),
             Effect::Change { key, change, .. } => {
@@ -106,6 +117,7 @@ impl Corrections {
             }
             Effect::Delete { key, .. } => self.change(collection, key, || Record::Deleted),
             Effect::Clear { .. } => {
+                self.copies.remove(&collection);
                 let mut concerned = self.watched.keys().chain(self.documents.keys());
                 self.is_void |= concerned.any(|(of, _)| *of == collection);
                 self.redefine(collection);
@@ -118,6 +130,21 @@ impl Corrections {
                 self.redefine(collection);
             }
             _ => self.redefine(collection),
+        }
+    }
+
+    pub fn follow_bound(&mut self, effect: &Effect) {
+        if let (
+            Some((of, bound, has_moved)),
+            Effect::Put {
+                collection,
+                key,
+                inserted,
+                ..
+            },
+        ) = (&mut self.bound, effect)
+        {
+            *has_moved |= *inserted && of == collection && bound == key;
         }
     }
 

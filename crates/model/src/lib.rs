@@ -9,7 +9,9 @@ pub mod ids;
 pub mod key_role;
 pub mod limits;
 pub mod namespace;
+pub mod namespace_filter;
 pub mod optime;
+pub mod pattern;
 pub mod phase;
 pub mod readable;
 pub mod redact;
@@ -26,6 +28,7 @@ pub use ids::{
 };
 pub use key_role::KeyRole;
 pub use namespace::Namespace;
+pub use namespace_filter::NamespaceFilter;
 pub use optime::{InvalidTs, Optime, Ts};
 pub use phase::Phase;
 pub use store_uri::StoreUri;

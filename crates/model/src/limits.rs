@@ -356,6 +356,11 @@ const _: () = assert!(
     "the writer of data directories stays below 1 GiB"
 );
 
+/// Patterns in the filter of a deployment. The agent may try each on every oplog entry.
+pub const FILTER_PATTERNS_MAX: usize = 100;
+/// The length of such a pattern: that of the longest namespace.
+pub const FILTER_PATTERN_MAX_BYTES: usize = 255;
+
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
 /// Those of one deployment, which leaves a quarter to the others.

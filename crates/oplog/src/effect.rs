@@ -108,6 +108,13 @@ pub enum Effect {
         /// The command.
         body: Bytes,
     },
+    /// A document changed, and the agent left the change out. A copy of the collection is no longer valid.
+    Omitted {
+        /// Whether the change was an insert.
+        inserted: bool,
+        /// The collection.
+        collection: CollectionUuid,
+    },
     /// All documents are deleted; options and indexes stay (`emptycapped`).
     Clear {
         /// The collection.

@@ -40,6 +40,8 @@ pub struct Entry<'a> {
     /// It shows in the order of the fields: `v` comes before `wall` from 5.0 on, and after it on 4.4. 4.2 has `v` first
     /// as well, but `h` before it.
     pub since_5_0: Option<bool>,
+    /// The filter that holds from this entry on; see [`crate::filter`].
+    pub filter: Option<&'a [u8]>,
     has_format: bool,
 }
 
@@ -95,6 +97,7 @@ impl<'a> Entry<'a> {
             has_pre_image: false,
             from_migrate: false,
             since_5_0: None,
+            filter: None,
             has_format: false,
         };
         for field in raw::elements(bytes) {
@@ -125,6 +128,7 @@ impl<'a> Entry<'a> {
             b"multiOpType" => self.batch = Batch::of(field.number()),
             b"preImageOpTime" => self.has_pre_image = true,
             b"fromMigrate" => self.from_migrate = field.is_true(),
+            crate::filter::FIELD => self.filter = field.document(),
             b"h" => self.since_5_0 = Some(false),
             b"v" => self.has_format = true,
             b"wall" => self.since_5_0 = self.since_5_0.or(Some(self.has_format)),

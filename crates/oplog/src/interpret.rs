@@ -15,6 +15,7 @@ use crate::collection::names_buckets;
 use crate::diff::{DiffFault, NameOrder};
 use crate::effect::Effect;
 use crate::entry::{Entry, Op, position};
+use crate::filter::omission;
 use crate::raw::BsonFault;
 use crate::source::Source;
 use crate::version::SourceVersion;
@@ -140,7 +141,10 @@ impl Interpreter {
     ) -> Result<Optime, EntryFault> {
         let before = effects.len();
         let done = match read.op {
-            Op::Noop | Op::Storage => Ok(()),
+            Op::Noop | Op::Storage => {
+                effects.extend(omission(read));
+                Ok(())
+            }
             Op::Command => self.top_command(entry, read, effects),
             _ => crud::interpret(&self.crud_rules(false), entry, read, effects),
         };
@@ -264,7 +268,7 @@ impl Interpreter {
         for operation in crate::raw::elements(operations) {
             let operation = Entry::read(operation?.document().ok_or_else(fault)?)?;
             match operation.op {
-                Op::Noop | Op::Storage => {}
+                Op::Noop | Op::Storage => effects.extend(omission(&operation)),
                 Op::Command if operation.command()?.name == b"applyOps" => {
                     self.inner_operations(bytes, &operation, Some(upsert), depth + 1, effects)?;
                 }

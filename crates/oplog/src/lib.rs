@@ -7,6 +7,7 @@ pub mod collection;
 pub mod diff;
 pub mod effect;
 pub mod entry;
+pub mod filter;
 pub mod interpret;
 pub mod key;
 pub mod raw;

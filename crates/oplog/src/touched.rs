@@ -29,7 +29,7 @@ pub fn keys(mut entries: &[u8], found: &mut dyn FnMut(&[u8])) {
 
 /// `None` if the entry does more than change documents of users.
 fn of_entry(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
-    let entry = Entry::read(entry).ok()?;
+    let entry = Entry::read(entry).ok().filter(|entry| entry.filter.is_none())?;
     if entry.op != Op::Command {
         return of_operation(&entry, key, found);
     }

@@ -2,7 +2,7 @@
 //! `docs/API.md`.
 
 pub use headwater_model::{BackupState, Phase};
-use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, ReplicaSetId, SnapshotId};
+use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 pub use crate::position::Position;
@@ -27,6 +27,9 @@ pub struct AddDeployment {
     /// setting of a deployment that exists.
     #[serde(default)]
     pub stop_balancer: bool,
+    /// The collections to back up. Without it a new deployment has all, and one that exists keeps its filter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<NamespaceFilter>,
 }
 
 /// A new connection string for a deployment: a new password, other hosts or options, a renamed replica set.
@@ -100,6 +103,9 @@ pub struct DeploymentView {
     pub backup: Option<Health>,
     /// Its replica sets.
     pub replica_sets: Vec<ReplicaSetStatus>,
+    /// The collections that are backed up; missing if all are.
+    #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
+    pub filter: NamespaceFilter,
 }
 
 /// The state of a backup, with the reasons.
@@ -418,6 +424,9 @@ pub struct DeploymentStatus {
     pub state: BackupState,
     /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
     pub troubles: Vec<TroubleView>,
+    /// The collections that are backed up; missing if all are.
+    #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
+    pub filter: NamespaceFilter,
 }
 
 /// The nodes of the cluster, as seen by the node that answers.

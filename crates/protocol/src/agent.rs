@@ -16,7 +16,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_model::{CollectionUuid, DeploymentName, Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{
+    CollectionUuid, DeploymentName, Incarnation, NamespaceFilter, Optime, ReplicaSetId, SnapshotId, Ts,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::comparison::{CompareOrder, CompareReport};
@@ -168,6 +170,9 @@ pub struct OpenRequest {
     /// The shard that the replica set is, by its own configuration.
     #[serde(default)]
     pub shard: Option<String>,
+    /// Whether the agent follows [`OpenReply::filter`]; one before Headwater 0.3.0 does not.
+    #[serde(default)]
+    pub can_filter: bool,
 }
 
 /// How to continue the stream. The agent requests it again after every lost connection and every refusal.
@@ -184,6 +189,9 @@ pub struct OpenReply {
     /// formats.
     #[serde(default = "crate::admin::first_level")]
     pub level: u32,
+    /// What the tail leaves out; `None` if the deployment never had a filter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<NamespaceFilter>,
 }
 
 /// An initial sync to run.
@@ -237,6 +245,9 @@ pub struct SyncBeginHeader {
     /// later (`beginApplying`).
     #[serde(with = "optime_bson")]
     pub begin_applying: Optime,
+    /// The collections that are scanned. The payload describes the others too.
+    #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
+    pub filter: NamespaceFilter,
 }
 
 /// A collection, view or time-series collection as the scan found it.
@@ -328,6 +339,9 @@ pub struct PollRequest {
     /// The address of the secondary, if the agent reads only that server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_secondary: Option<String>,
+    /// The filter with which the stream was opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<NamespaceFilter>,
 }
 
 /// An order to find out at once how far a majority has confirmed the source's oplog.

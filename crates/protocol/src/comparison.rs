@@ -3,7 +3,7 @@
 //! order, and then reports the outcome with its next poll.
 
 use bson::RawDocument;
-use headwater_model::{CollectionUuid, Ts};
+use headwater_model::{CollectionUuid, Ts, limits};
 use serde::{Deserialize, Serialize};
 
 /// A digest of documents. It does not depend on their order, which differs between the members of a replica set.
@@ -120,6 +120,18 @@ pub enum Wanted {
     Fingerprints(IdRange),
     /// The documents with these `{_id: …}`, which are hexadecimal BSON. Others may be sent with them.
     Copies(Vec<String>),
+    /// The next documents of a collection that enters the backup, until [`is_page_full`].
+    Page {
+        /// `{_id: …}` of the last document of the page before, as hexadecimal BSON. That one may come again.
+        after: Option<String>,
+        /// Whether the documents come in the order of insertion, and not in that of `_id`.
+        is_capped: bool,
+    },
+}
+
+/// Whether a page ends here. One that is not full is the last. It needs two documents, since the first may be a repetition.
+pub fn is_page_full(documents: u64, bytes: u64) -> bool {
+    documents >= limits::COMPARED_RANGE_DOCUMENTS as u64 || documents > 1 && bytes >= limits::COMPARED_RANGE_BYTES
 }
 
 /// The name of the field with a document's fingerprint, as a 64-bit integer.

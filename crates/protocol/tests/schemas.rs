@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use headwater_model::NamespaceFilter;
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
@@ -85,6 +86,7 @@ fn schemas() -> Map<String, Value> {
         [
             Status,
             Overview,
+            NamespaceFilter,
             Namespaces,
             DeploymentView,
             SourceChanged,

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::{Count, Head, HeadError, HeadFault, Image, Keep};
-use headwater_model::{BlockId, CollectionUuid, Namespace, Optime, Ts, limits};
+use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::{entry, touched};
@@ -399,6 +399,7 @@ pub(crate) fn described(
         bytes: count.bytes,
         is_estimate: !count.is_exact,
         namespace: namespace.clone(),
+        is_partial: collection.is_partial(),
     })
 }
 
@@ -423,7 +424,7 @@ impl PointInTimeData {
     pub async fn definitions(&self, most: u64) -> Result<Option<InMemoryCollections>, SourceFault> {
         let has_documents = |collection: &&PointInTimeCollection| {
             let known = self.head.collection(collection.uuid);
-            known.is_some_and(headwater_head::Collection::has_documents)
+            known.is_some_and(headwater_head::Collection::has_documents) && !collection.is_partial
         };
         let bytes: u64 = self
             .collections
@@ -435,6 +436,7 @@ impl PointInTimeData {
             return Ok(None);
         }
         let mut held = InMemoryCollections::default();
+        held.filter = self.filter();
         for collection in &self.collections {
             if !has_documents(&collection) {
                 held = held.with_definition(collection.clone());
@@ -483,6 +485,10 @@ impl PointInTimeData {
 
 #[async_trait]
 impl Source for PointInTimeData {
+    fn filter(&self) -> NamespaceFilter {
+        self.head.filter().clone()
+    }
+
     fn collections(&self) -> Vec<PointInTimeCollection> {
         self.collections.clone()
     }

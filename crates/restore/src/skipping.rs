@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_head::LostRange;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use parking_lot::Mutex;
 
 use crate::naming::Selection;
@@ -87,6 +87,10 @@ struct Skipping {
 
 #[async_trait]
 impl Source for Skipping {
+    fn filter(&self) -> NamespaceFilter {
+        self.source.filter()
+    }
+
     fn collections(&self) -> Vec<PointInTimeCollection> {
         self.source.collections()
     }

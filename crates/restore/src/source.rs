@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::LostRange;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::definitions;
@@ -27,6 +27,8 @@ pub struct PointInTimeCollection {
     /// Whether `documents` is an estimate: so much changed since the collection was last written in one piece that its documents
     /// were not counted.
     pub is_estimate: bool,
+    /// Whether the backup lacks its documents; see [`headwater_head::Collection::is_partial`].
+    pub is_partial: bool,
 }
 
 impl PointInTimeCollection {
@@ -149,6 +151,11 @@ pub trait Source: Send + Sync {
     /// All collections, internal ones included; views are documents in `system.views`.
     fn collections(&self) -> Vec<PointInTimeCollection>;
 
+    /// What the backup was meant to have at this instant.
+    fn filter(&self) -> NamespaceFilter {
+        NamespaceFilter::default()
+    }
+
     /// The documents of a collection after the given key, or from the first.
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault>;
 }
@@ -241,6 +248,7 @@ pub struct InMemoryCollections {
     collections: Vec<(PointInTimeCollection, Option<Vec<Bytes>>)>,
     /// The [`SourceFault::Lost`] that a reader of a collection gets before its documents.
     lost: Vec<(CollectionUuid, SourceFault)>,
+    pub(crate) filter: NamespaceFilter,
 }
 
 impl InMemoryCollections {
@@ -248,7 +256,7 @@ impl InMemoryCollections {
 
     /// Adds a collection with its documents in their order.
     pub fn with(mut self, mut collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
-        collection.documents = documents.len() as u64;
+        (collection.documents, collection.is_partial) = (documents.len() as u64, false);
         collection.bytes = documents.iter().map(|d| d.len() as u64).sum();
         self.collections.push((collection, Some(documents)));
         self
@@ -293,6 +301,10 @@ impl Rows for InMemoryRows<'_> {
 
 #[async_trait]
 impl Source for InMemoryCollections {
+    fn filter(&self) -> NamespaceFilter {
+        self.filter.clone()
+    }
+
     fn collections(&self) -> Vec<PointInTimeCollection> {
         self.collections.iter().map(|(c, _)| c.clone()).collect()
     }

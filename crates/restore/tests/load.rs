@@ -260,6 +260,7 @@ fn collection(name: &str) -> PointInTimeCollection {
         documents: 0,
         bytes: 0,
         is_estimate: false,
+        is_partial: false,
     }
 }
 

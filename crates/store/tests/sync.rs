@@ -31,6 +31,7 @@ fn begin(version: &str) -> Frame {
         fcv: "6.0".to_owned(),
         tail_after: at(0),
         begin_applying: at(1),
+        filter: Default::default(),
     };
     let people = CollectionMeta {
         db: "shop".to_owned(),

@@ -1,6 +1,6 @@
 //! The collections and views of an instant, and how a server describes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{RawDocument, RawDocumentBuf, cstr, rawdoc};
 use bytes::Bytes;
@@ -22,6 +22,8 @@ pub struct Catalog {
     /// What the user should know about the instant.
     pub remarks: Vec<String>,
     pub(crate) entries: BTreeMap<Namespace, Entry>,
+    /// The collections that the filter of the backup leaves out.
+    pub(crate) excluded: BTreeSet<Namespace>,
 }
 
 /// A collection, a view or a time series.
@@ -50,6 +52,7 @@ impl Catalog {
             version: String::new(),
             remarks: Vec::new(),
             entries: BTreeMap::new(),
+            excluded: BTreeSet::new(),
         };
         while let Some(line) = answer.next().await? {
             match line {
@@ -84,6 +87,9 @@ impl Catalog {
                     size: definition.get_i64("size")?,
                 };
                 self.entries.insert(name, collection);
+            } else {
+                self.excluded
+                    .extend(definition.get_str("excluded").ok().and_then(Namespace::parse));
             }
         }
         Ok(())

@@ -87,6 +87,11 @@ pub fn plan(
             }
         }
     }
+    if catalog.excluded.contains(&collection) {
+        return Err(Code::BadValue.because(format!(
+            "the filter of the backup left {collection} out at this point in time"
+        )));
+    }
     Ok(Plan {
         collection,
         source: Source::Nothing,

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 77] = [
+pub const ROUTES: [(&str, &str, &str); 78] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -75,6 +75,7 @@ pub const ROUTES: [(&str, &str, &str); 77] = [
     ("POST /api/v1/deployments/{name}/versions", "VersionsRequest", "lines of PastLine"),
     ("POST /api/v1/deployments/{name}/diff", "DiffRequest", "lines of PastLine"),
     ("POST /api/v1/deployments/{name}/rewind", "RewindRequest", "lines of PastLine"),
+    ("POST /api/v1/deployments/{name}/filter", "NamespaceFilter", "Deployment"),
     ("POST /api/v1/deployments/{name}/undo", "UndoRequest", "lines of PastLine"),
     ("POST /api/v1/deployments/{name}/definitions", "DefinitionsRequest", "lines of PastLine with BSON"),
     ("POST /api/v1/deployments/{name}/scan", "ScanRequest", "lines of PastLine with BSON"),

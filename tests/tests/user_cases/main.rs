@@ -6,6 +6,7 @@ mod counts;
 mod definitions;
 mod dumps;
 mod initial_sync;
+mod left_out;
 mod members;
 mod needs;
 mod present;

@@ -477,6 +477,7 @@ pub(super) mod tests {
             created_ms: 0,
             key: None,
             directory: None,
+            filter: None,
         };
         let register = Command::RegisterReplicaSet {
             set: set(),

@@ -149,6 +149,7 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
         fcv: fcv.version,
         tail_after,
         begin_applying,
+        filter: ctx.filter.clone().unwrap_or_default(),
     };
     let frame = ctx
         .host

@@ -163,6 +163,7 @@ impl Model {
             rate: Arc::new(SharedRate::new(None)),
             settings: Arc::new(settings),
             host,
+            filter: None,
         });
         let begun = SyncBegun {
             collections: vec![C],

@@ -1,11 +1,14 @@
 //! Reads entries and groups them into runs, by size or age. Survives elections, lost connections and lagging servers.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use bson::RawDocument;
 use headwater_host::Backoff;
 use headwater_model::{Optime, limits};
+use headwater_oplog::filter;
+use headwater_oplog::raw::BsonFault;
 use headwater_protocol::agent::StreamFault;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -46,6 +49,7 @@ pub async fn run(
     let mut reader = Reader {
         ctx,
         last: after,
+        has_announced: false,
         cutter: RunSplitter::new(slice_age),
         out,
     };
@@ -110,6 +114,8 @@ struct Reader<'a> {
     ctx: &'a StreamContext,
     /// The last entry that was read.
     last: Optime,
+    /// Whether an entry has carried the filter. The entries before may be those of an agent with another one.
+    has_announced: bool,
     cutter: RunSplitter,
     out: mpsc::Sender<Run>,
 }
@@ -171,11 +177,12 @@ impl Reader<'_> {
                     }
                 }
                 taken = true;
-                if let Some(run) = self.cutter.close_if_full(entry.as_bytes().len()) {
+                let entry = self.filtered(entry.as_bytes()).map_err(SourceError::answer)?;
+                if let Some(run) = self.cutter.close_if_full(entry.len()) {
                     self.send(Some(run)).await;
                 }
                 self.last = at;
-                if let Some(run) = self.cutter.add(at, entry.as_bytes()) {
+                if let Some(run) = self.cutter.add(at, &entry) {
                     self.send(Some(run)).await;
                 }
             }
@@ -198,6 +205,18 @@ impl Reader<'_> {
             let rest = self.cutter.close_if_due(oplog::is_full(entries, batch.bytes()));
             self.send(rest).await;
         }
+    }
+
+    /// The entry as it is stored.
+    fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonFault> {
+        let Some(wanted) = &self.ctx.filter else {
+            return Ok(entry.into());
+        };
+        let mut entry = filter::apply(wanted, entry)?;
+        if !self.has_announced {
+            (entry, self.has_announced) = (filter::announce(wanted, &entry)?.into(), true);
+        }
+        Ok(entry)
     }
 
     /// The primary; `None` if the tail cannot change to it. The poll then reports how far the only member is behind.

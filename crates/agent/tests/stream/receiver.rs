@@ -260,6 +260,7 @@ impl Kept {
             sync,
             tail: self.tip.clone(),
             level: 2,
+            filter: None,
         })
     }
 

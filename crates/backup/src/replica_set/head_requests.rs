@@ -37,8 +37,8 @@ pub struct ReadRequest {
 pub struct RepairRequest {
     /// The corrections.
     pub repair: Repair,
-    /// One of the differences, for users. `None` if the corrections only bring back what the head has lost.
-    pub example: Option<String>,
+    /// What the corrections are.
+    pub kind: RepairKind,
     /// Gets the position of the repair once it is published.
     pub answer: oneshot::Sender<Ts>,
 }
@@ -60,4 +60,14 @@ pub async fn image_from(head: &dyn HeadOwner, at_least: Ts) -> Option<WrittenIma
     let (answer, written) = oneshot::channel();
     head.write_image(ImageRequest { at_least, answer }).await;
     written.await.ok()
+}
+
+/// What a repair does, which decides how it is published.
+pub enum RepairKind {
+    /// The source differed from its oplog, for example in this way.
+    Difference(String),
+    /// It brings back what the head has lost.
+    Healing,
+    /// It completes collections that have entered the backup.
+    Copy,
 }

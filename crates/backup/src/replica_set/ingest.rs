@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
 use headwater_cluster::{Command, HoldCause, Level, ReplicaSet, State};
-use headwater_model::{Incarnation, Optime, Phase};
+use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
-    Accepted, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind, StreamFault,
-    SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder,
+    Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind,
+    StreamFault, SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder,
 };
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{DocumentsHeader, SyncSliceHeader, documents};
@@ -31,16 +31,35 @@ impl ReplicaSetContext {
             let message = format!("agent {lease} streams {}; this one is on standby", self.id.deployment());
             return Err(Refusal::new(RefusalKind::Conflict, message));
         }
+        let filter = state.filter_of(self.id.deployment()).cloned();
+        if filter.is_some() && !request.can_filter {
+            let message = format!(
+                "{} has a filter, which needs an agent of Headwater 0.3.0 or newer; upgrade this one",
+                self.id.deployment()
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
         self.live_status.opened(request.shard);
         let stores = self.stores(record.incarnation).await?;
         let begun = stores.sync.begun().await?;
+        let includes =
+            |filter: &NamespaceFilter, meta: &CollectionMeta| filter.includes(&Namespace::new(&meta.db, &meta.name));
+        let begun = begun
+            .map(|(header, metas)| Vec::from_iter(metas.into_iter().filter(|meta| includes(&header.filter, meta))));
+        if let Some(filter) = filter.as_ref().filter(|_| record.phase <= Phase::Transferring)
+            && begun.iter().flatten().any(|scanned| !includes(filter, scanned))
+        {
+            self.start_incarnation(record.incarnation).await?;
+            let message = "the initial sync begins again without the collections that are excluded now";
+            return Err(Refusal::new(RefusalKind::Stale, message));
+        }
         if record.phase == Phase::Starting && begun.is_some() {
             // The process that stored the start of the sync ended before it could change the phase, and no agent sends
             // that again.
             self.advance(&record, Phase::Transferring).await?;
         }
         let sync = match (record.phase, begun) {
-            (Phase::Starting | Phase::Transferring, Some((_, metas))) => Some(SyncOrder {
+            (Phase::Starting | Phase::Transferring, Some(metas)) => Some(SyncOrder {
                 begun: Some(SyncBegun {
                     collections: metas.iter().map(|m| m.uuid).collect(),
                     parts: stores.sync.progress().await?,
@@ -59,6 +78,7 @@ impl ReplicaSetContext {
             sync,
             tail,
             level: self.ctx.control.state().level.0,
+            filter,
         })
     }
 
@@ -216,7 +236,10 @@ impl ReplicaSetContext {
             }
             self.start_incarnation(record.incarnation).await?;
         }
-        let reopen = overtaken || !active || request.incarnation != self.record()?.1.incarnation;
+        // An agent that only reports a fault has no stream, and so no filter.
+        let streams = request.source_last.is_some();
+        let has_other_filter = streams && request.filter.as_ref() != state.filter_of(self.id.deployment());
+        let reopen = overtaken || has_other_filter || !active || request.incarnation != self.record()?.1.incarnation;
         if overtaken {
             return Ok(PollReply {
                 reopen,

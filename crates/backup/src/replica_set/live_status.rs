@@ -71,6 +71,8 @@ struct Inner {
     missing: Option<(Instant, String)>,
     /// When changes last met no document.
     missing_ms: i64,
+    /// Since when the head lacks collections because of a filter, and the text that says so.
+    uncovered: Option<(Instant, String)>,
     fetches: Vec<FetchRequest>,
     next_request: u64,
     groom_decision: String,
@@ -187,6 +189,18 @@ impl LiveStatus {
     /// That trouble, and since when it lasts.
     pub fn missing(&self) -> Option<(Instant, String)> {
         self.lock().missing.clone()
+    }
+
+    /// Records what the head lacks because of a filter, and should have.
+    pub fn set_uncovered(&self, text: Option<String>) {
+        let mut inner = self.lock();
+        let since = inner.uncovered.take().map_or_else(Instant::now, |(since, _)| since);
+        inner.uncovered = text.map(|text| (since, text));
+    }
+
+    /// That trouble, and since when it lasts.
+    pub fn uncovered(&self) -> Option<(Instant, String)> {
+        self.lock().uncovered.clone()
     }
 
     /// Records the decision about the next groom, with its reason.

@@ -198,6 +198,7 @@ mod tests {
             created_ms: 0,
             key: None,
             directory: None,
+            filter: None,
         };
         let register = Command::RegisterReplicaSet {
             set: set.clone(),

@@ -28,7 +28,7 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
 
 /// The parts of the source that are restored, and their new names.
 pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Chosen, Refusal> {
-    let selection = selection(request)?;
+    let selection = selection(request)?.within(source.filter());
     let Views {
         views,
         unreadable,

@@ -13,7 +13,7 @@ use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::expiry::expiring;
 use headwater_restore::materialize::Extent;
-use headwater_restore::naming::{Chosen, Item, Kind};
+use headwater_restore::naming::{Chosen, Item, Kind, UNCOPIED};
 use headwater_restore::plan::Plan;
 use headwater_restore::rebuild::OldCluster;
 use headwater_restore::routing::catalog::Catalog;
@@ -94,6 +94,15 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let (skipped, outlines) = (planner.skipped, planner.opened.into_inner());
     if let Some(targets) = &request.to.new_cluster() {
         check_targets(&catalog.routing, members.config.id.set(), targets)?;
+        let (filter, mut all) = (catalog.config.filter(), catalog.collections.iter());
+        if let Some((name, _)) =
+            all.find(|(name, one)| one.definition.is_partial && name.is_kept() && filter.includes(name))
+        {
+            return Err(Refusal::new(
+                RefusalKind::NotRestorable,
+                format!("the new cluster would lack {name}: {UNCOPIED}"),
+            ));
+        }
     }
     let doubts = doubts(members, &request.at, &catalog);
     // The routing tables are read by now, where a loss is an error.

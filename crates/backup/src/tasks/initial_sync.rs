@@ -379,7 +379,7 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 async fn validate_head(head: &Head) -> Result<(), Fault> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
-    let audits = stream::iter(head.collections().zip(0..))
+    let audits = stream::iter(head.collections().filter(|one| !one.is_partial()).zip(0..))
         .map(|(one, offset)| async move { (one, head.audit(one.uuid(), Sample { one_in, offset }).await) });
     let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
     while let Some((collection, audited)) = audits.next().await {

@@ -145,6 +145,7 @@ impl InitialSyncMerge {
             begin_applying: self.begin.begin_applying,
         };
         let mut head = Head::new(blocks(set), &self.begin.server_version, begin_at)?;
+        head.set_filter(self.begin.filter.clone());
         let mut runs: BTreeMap<CollectionUuid, Vec<SortedRun>> = BTreeMap::new();
         for (group, run) in std::mem::take(&mut self.runs) {
             runs.entry(group.collection).or_default().extend(run);

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use headwater_head::Live;
+use headwater_head::live::Counts;
 use headwater_model::{Optime, Ts};
 
 use crate::base::settings::LossLimits;
@@ -132,6 +133,14 @@ impl LossWatch {
         }
         self.collections.observe(at, live.collections, within_s);
         self.databases.observe(at, live.databases.len() as u64, within_s);
+    }
+
+    /// Allows for collections that have left or entered the backup, before the counts that show it are observed.
+    pub fn shift(&mut self, by: Counts) {
+        let all = [&mut self.documents, &mut self.collections, &mut self.databases]
+            .into_iter()
+            .zip(by);
+        all.filter(|(_, by)| *by != 0).for_each(|(peaks, by)| peaks.shift(by));
     }
 
     /// A loss that is new, or that has grown much since it was reported.

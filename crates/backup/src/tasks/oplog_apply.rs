@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairRequest};
+use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairKind, RepairRequest};
 use crate::tasks::head_store::HeadStore;
 use crate::tasks::source_watch::SourceWatch;
 use crate::tasks::{ddl_in_progress, snapshot};
@@ -155,6 +155,16 @@ impl OplogApplyWork {
         )
         .await;
         outcome.and(recorded.map(drop).map_err(Fault::from))
+    }
+
+    /// Records the filter of the head if the control state has none: a recovery without the newest catalog has lost it.
+    async fn recover_filter(&self) -> Result<(), Fault> {
+        let (control, name, filter) = (&self.set.ctx.control, self.set.id.deployment(), self.head.head.filter());
+        if !filter.is_empty() && control.state().filter_of(name).is_none() {
+            let (name, filter) = (name.clone(), filter.clone());
+            submit(control, Command::SetFilter { name, filter }).await?;
+        }
+        Ok(())
     }
 
     /// How far an open checkpoint lets the head go.
@@ -313,11 +323,15 @@ impl OplogApplyWork {
     async fn repair(&mut self, request: RepairRequest) -> Result<(), Fault> {
         let (_, record) = self.set.record()?;
         self.head.apply_repair(&request.repair).await?;
-        let Some(example) = request.example else {
-            // The head has what the oplog says again, so earlier images can be replayed across this position.
-            self.publish_recovery_image().await?;
-            let _ = request.answer.send(self.recovery_image_at.ts);
-            return Ok(());
+        let (example, is_copy) = match request.kind {
+            RepairKind::Difference(example) => (example, false),
+            RepairKind::Copy => (String::new(), true),
+            RepairKind::Healing => {
+                // The head has what the oplog says again, so earlier images can be replayed across this position.
+                self.publish_recovery_image().await?;
+                let _ = request.answer.send(self.recovery_image_at.ts);
+                return Ok(());
+            }
         };
         let written = self.head.image(record.consistent_from).await?;
         let now_ms = self.set.ctx.host.clock.now_ms();
@@ -330,14 +344,17 @@ impl OplogApplyWork {
                 stored_bytes: written.stored_bytes,
                 completed_ms: now_ms,
                 example,
+                is_copy,
             },
         };
         submit(&self.set.ctx.control, command).await?;
         self.set.image_published(&written.image);
         (self.recovery_image_at, self.recovery_image_ms) = (written.image.at, now_ms);
         self.has_repairs_until = written.image.at;
-        self.head.take_missing();
-        self.set.live_status.clear_missing(i64::MAX);
+        if !is_copy {
+            self.head.take_missing();
+            self.set.live_status.clear_missing(i64::MAX);
+        }
         // The comparison may have stopped waiting.
         let _ = request.answer.send(written.image.at.ts);
         Ok(())
@@ -462,6 +479,7 @@ impl Work for OplogApplyWork {
         self.set.live_status.set_applied(applied);
         self.head.flush_if_needed().await?;
         self.report_missing();
+        self.recover_filter().await?;
         self.watch.report(&mut self.head.head).await;
         self.answer_comparison().await?;
         let is_exact = !self.head.head.is_ahead();

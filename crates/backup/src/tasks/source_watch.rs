@@ -8,12 +8,15 @@ use bytes::Bytes;
 use headwater_cluster::{HoldCause, State};
 use headwater_head::Head;
 use headwater_head::live::is_users;
-use headwater_model::{Optime, Ts};
+use headwater_model::{NamespaceFilter, Optime, Ts};
 use headwater_oplog::raw;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::holds::matcher;
 use crate::tasks::loss::LossWatch;
+
+/// How many missing collections the status names.
+const NAMED: usize = 5;
 
 /// Something that the user must know, with the last instant before it.
 #[derive(Clone, Debug)]
@@ -66,15 +69,21 @@ impl SourceWatch {
             head.expect_purges(Box::new(matcher(&purges)));
             self.purges = purges;
             // Collections that are no longer counted have not disappeared.
+            head.take_coverage_change();
             self.losses = LossWatch::new(self.set.ctx.tuning.loss);
             self.losses.observe(head.applied(), head.live(), false);
         }
+        let filter = state.filter_of(self.set.id.deployment());
+        self.set
+            .live_status
+            .set_uncovered(filter.and_then(|filter| uncovered(head, filter, self.is_shard)));
     }
 
     /// Records what an entry has changed; `before` is the optime of the entry before it.
     pub fn observe(&mut self, before: Optime, entry: &Bytes, head: &mut Head) {
         let is_true = |element: Option<raw::Element<'_>>| element.is_some_and(|element| element.is_true());
         let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
+        self.losses.shift(head.take_coverage_change());
         self.losses.observe(head.applied(), head.live(), is_move);
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_unlogged {
@@ -136,4 +145,36 @@ impl SourceWatch {
             self.events.remove(0);
         }
     }
+}
+
+impl Drop for SourceWatch {
+    fn drop(&mut self) {
+        self.set.live_status.set_uncovered(None);
+    }
+}
+
+/// What the head lacks although the user expects it, for the status.
+fn uncovered(head: &Head, filter: &NamespaceFilter, is_shard: bool) -> Option<String> {
+    let mut uncopied = head.uncopied(filter).map(|one| one.namespace().to_string());
+    let named = Vec::from_iter(uncopied.by_ref().take(NAMED)).join(", ");
+    let more = match uncopied.count() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    if !named.is_empty() {
+        return Some(format!(
+            "these collections have entered the backup, and are missing until they are copied: {named}{more}"
+        ));
+    }
+    let mut of_users = head
+        .collections()
+        .map(|one| one.namespace())
+        .filter(|name| is_users(name))
+        .peekable();
+    // That is a typing error, unless other shards have the wanted collections.
+    (!is_shard && of_users.peek().is_some() && !of_users.any(|name| filter.includes(name))).then(|| {
+        format!(
+            "no collection is backed up, since the filter keeps {filter}; fix it with `headwater deployment update`"
+        )
+    })
 }

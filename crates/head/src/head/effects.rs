@@ -55,10 +55,17 @@ impl Head {
     }
 
     fn apply_effect(&mut self, at: Optime, effect: Effect) -> Result<(), DiffFault> {
+        if let Effect::Omitted { collection, inserted } = effect {
+            self.leave_out(collection);
+            self.collections
+                .entry(collection)
+                .and_modify(|one| one.omitted_inserts += u64::from(inserted));
+            return Ok(());
+        }
         if let Some(repair) = self.repair.upgrade() {
             repair.lock().follow(subject(&effect), &effect);
         }
-        if self.ignores(&effect) || self.is_counted(&effect) {
+        if self.ignores(&effect) || self.lacks(&effect) || self.is_counted(&effect) {
             return Ok(());
         }
         // Until the data are consistent, an entry may repeat what the scan has read. A repair has no entry of its own.
@@ -127,15 +134,7 @@ impl Head {
                 }
             }
             Effect::Drop { collection } => self.drop_collection(collection),
-            Effect::Clear { collection } => {
-                let generation = self.new_generation();
-                if let Some(collection) = self.collections.get_mut(&collection) {
-                    self.memory -= collection.memory();
-                    self.live.remove(collection);
-                    collection.clear(generation);
-                    self.live.add(collection);
-                }
-            }
+            Effect::Clear { collection } => self.clear(collection),
             Effect::ConvertSeries {
                 collection,
                 series,
@@ -150,6 +149,17 @@ impl Head {
             other => self.apply_definition(other)?,
         }
         Ok(())
+    }
+
+    /// Removes all documents of a collection.
+    pub(super) fn clear(&mut self, uuid: CollectionUuid) {
+        let generation = self.new_generation();
+        if let Some(collection) = self.collections.get_mut(&uuid) {
+            self.memory -= collection.memory();
+            self.live.remove(collection);
+            collection.clear(generation);
+            self.live.add(collection);
+        }
     }
 
     /// Counts a change if the documents of its collection are only counted. Returns whether that is so.
@@ -185,7 +195,11 @@ impl Head {
         (changed.namespace, changed.options) = (namespace, options);
         changed.is_live = self.is_live(&changed);
         self.live.add(&changed);
+        let is_included = self.filter.includes(changed.namespace());
         self.collections.insert(uuid, changed);
+        if !is_included {
+            self.leave_out(uuid);
+        }
     }
 
     /// Puts the definition of a view into `system.views`, or removes it. Only for changes of views that the source does
@@ -233,6 +247,7 @@ impl Head {
                         next_place: 0,
                         layers: Vec::new(),
                         amount: None,
+                        is_partial: false,
                     });
                 }
             }
@@ -243,7 +258,7 @@ impl Head {
                 stay_temp,
             } => {
                 if let Some(target) = drop_target.filter(|target| *target != collection) {
-                    self.drop_collection(target);
+                    self.drop_replaced(target, collection);
                 }
                 if let Some(known) = self.collections.get(&collection) {
                     let options = definitions::renamed(&known.options, stay_temp)?;
@@ -274,6 +289,7 @@ impl Head {
             | Effect::Delete { .. }
             | Effect::Drop { .. }
             | Effect::ConvertSeries { .. }
+            | Effect::Omitted { .. }
             | Effect::Clear { .. } => {}
         }
         Ok(())
@@ -292,6 +308,7 @@ fn subject(effect: &Effect) -> CollectionUuid {
         | Effect::CreateIndexes { collection, .. }
         | Effect::DropIndex { collection, .. }
         | Effect::CollMod { collection, .. }
+        | Effect::Omitted { collection, .. }
         | Effect::Clear { collection } => *collection,
     }
 }

@@ -84,7 +84,8 @@ impl Head {
         };
         collection.surveyed = if stack_is_settled(&after) { 0 } else { after.len() };
         collection.layers.splice(..before.len(), after);
-        missing
+        // A copy may not have reached those documents yet.
+        if collection.is_partial { Vec::new() } else { missing }
     }
 
     /// Begins an image of the present state. Its job writes everything, and entries can be applied meanwhile. It
@@ -119,6 +120,7 @@ impl Head {
                 totals: Totals::default(),
                 catalog: None,
                 open_transactions: None,
+                filter: self.filter.clone(),
             },
         })
     }

@@ -91,6 +91,9 @@ impl Head {
     pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), HeadFault> {
         let corrections = std::mem::take(&mut *repair.0.lock());
         repair.0.lock().omitted = corrections.omitted;
+        for (uuid, _) in corrections.copies.iter().filter(|(_, is_complete)| **is_complete) {
+            self.set_partial(*uuid, false);
+        }
         for (uuid, definition) in corrections.definitions {
             match definition {
                 Some(definition) => self.define(&definition),

@@ -58,6 +58,7 @@ impl Head {
             begin_applying: self.begin_applying,
         };
         let mut head = Head::new(blocks, &self.source_version, begin).ok()?;
+        head.filter = self.filter.clone();
         for (uuid, collection) in &self.collections {
             if !collection.frozen.is_empty() || !collection.active.is_empty() {
                 return None;

@@ -55,7 +55,7 @@ impl Head {
         }
         let capped: Vec<CollectionUuid> = self
             .collections()
-            .filter(|c| c.is_capped() && c.has_documents())
+            .filter(|c| c.is_capped() && c.has_documents() && !c.is_partial())
             .map(|c| c.uuid())
             .collect();
         for uuid in capped {
@@ -98,7 +98,7 @@ impl Head {
     }
 
     async fn trim_held(&mut self) -> Result<(), HeadError> {
-        let held = self.collections().filter(|c| !c.held.is_empty());
+        let held = self.collections().filter(|c| !c.held.is_empty() && !c.is_partial());
         for uuid in held.map(|c| c.uuid()).collect::<Vec<_>>() {
             let collection = self.known(uuid)?;
             let mut gone = Places::new();

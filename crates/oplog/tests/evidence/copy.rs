@@ -125,6 +125,7 @@ impl Copy {
                 let after = collection::modified(version, &found.options, &found.indexes, &body).unwrap();
                 (found.options, found.indexes) = (after.options, after.indexes);
             }),
+            Effect::Omitted { .. } => panic!("no capture is filtered"),
             Effect::Clear { collection } => {
                 self.with(collection, |found| found.layers.iter_mut().for_each(Layer::clear));
             }

@@ -19,6 +19,7 @@ pub(super) fn collection_of(definition: Definition) -> Result<PointInTimeCollect
         documents: 0,
         bytes: 0,
         is_estimate: false,
+        is_partial: false,
     })
 }
 

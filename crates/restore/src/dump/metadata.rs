@@ -70,6 +70,7 @@ mod tests {
             documents: 0,
             bytes: 0,
             is_estimate: false,
+            is_partial: false,
         };
         let data = (!matches!(kind, Kind::View(_))).then_some(data);
         Item {

@@ -23,6 +23,7 @@ fn collection(name: &str, options: Document) -> PointInTimeCollection {
         documents: 0,
         bytes: 0,
         is_estimate: false,
+        is_partial: false,
     }
 }
 

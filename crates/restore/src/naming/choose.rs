@@ -15,6 +15,9 @@ const NAMESPACE_MAX: usize = 255;
 /// The collection in which servers from 8.3 on keep an example of each query that has settings. Patterns may name it, but the
 /// target fills its own when it gets those settings.
 pub(crate) const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
+/// Why a collection is missing although the filter of the backup includes it.
+pub const UNCOPIED: &str =
+    "it had entered the backup, but was not copied yet at that time; choose a later point in time";
 /// How many existing names an error message lists.
 const CITED: usize = 5;
 
@@ -145,7 +148,7 @@ pub fn choose(
     views: Vec<PointInTimeView>,
     selection: &Selection,
 ) -> Result<Chosen, NamingFault> {
-    let (mut offered, left_out) = offered(collections, views, selection);
+    let (mut offered, mut left_out) = offered(collections, views, selection);
     let is_of_accounts = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
     let mut accounts: Vec<Item> = offered
         .extract_if(.., |_, item| is_of_accounts(item))
@@ -159,6 +162,10 @@ pub fn choose(
 
     let mut items = BTreeMap::new();
     for (from, item) in offered.iter().filter(|(from, _)| selection.includes(from)) {
+        if item.data.as_ref().is_some_and(|data| data.is_partial) {
+            left_out.push(format!("{from}: {UNCOPIED}"));
+            continue;
+        }
         let to = selection.renamed(from)?;
         let kind = match &item.kind {
             Kind::View(view) => Kind::View(view::renamed(view, &to, selection)?),
@@ -178,6 +185,9 @@ pub fn choose(
         check_target(&item.from, &item.to)?;
     }
     let mut remarks = Vec::from_iter(needs::unmet(&items, &offered));
+    if !selection.backed_up.is_empty() {
+        remarks.insert(0, format!("the filter of the backup kept {}", selection.backed_up));
+    }
     if selection.accounts == Accounts::OfDatabases && !selection.include.is_empty() {
         let scope = AccountScope {
             databases: items.keys().map(|from| from.db.clone()).collect(),
@@ -307,6 +317,17 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingF
             return Err(fault(pattern.text()));
         }
     }
+    for pattern in &selection.include {
+        if !names
+            .iter()
+            .any(|name| pattern.matches(name) && selection.backed_up.includes(name))
+        {
+            return Err(NamingFault::Filtered {
+                pattern: pattern.text().to_owned(),
+                filter: selection.backed_up.clone(),
+            });
+        }
+    }
     for rename in &selection.renames {
         if !names
             .iter()
@@ -387,6 +408,7 @@ impl Item {
             documents: 0,
             bytes: 0,
             is_estimate: false,
+            is_partial: false,
         };
         Item {
             from: name.clone(),

@@ -10,12 +10,14 @@ mod needs;
 mod pattern;
 mod view;
 
-use headwater_model::Namespace;
+use headwater_model::pattern::InvalidPattern;
+use headwater_model::{Namespace, NamespaceFilter};
 use headwater_protocol::admin::Rename;
 
-pub use choose::{AccountScope, Chosen, Item, Kind, choose};
+pub use choose::{AccountScope, Chosen, Item, Kind, UNCOPIED, choose};
+pub use headwater_model::pattern::Pattern;
 pub use names::Namespaces;
-pub use pattern::{Pattern, Renaming};
+pub use pattern::Renaming;
 pub(crate) use {
     choose::QUERY_SHAPES,
     needs::{STATE_PREFIX, parts},
@@ -30,8 +32,18 @@ pub const ASIDE: &str = "headwater-restore.";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NamingFault {
     /// The text is not a pattern.
-    #[error("{0:?} is not a collection: write db.coll, db.* or *")]
-    Malformed(String),
+    #[error(transparent)]
+    Malformed(#[from] InvalidPattern),
+    /// A pattern asks only for what the backup leaves out.
+    #[error(
+        "{pattern:?} matches nothing in the backup, whose filter kept {filter} at that time; choose another point in time"
+    )]
+    Filtered {
+        /// The pattern.
+        pattern: String,
+        /// The filter of the backup.
+        filter: NamespaceFilter,
+    },
     /// The sides of a rename have different numbers of stars.
     #[error("{from:?} and {to:?} do not have the same number of *; each * stands for the same text on both sides")]
     StarsDiffer {
@@ -104,6 +116,8 @@ pub struct Selection {
     renames: Vec<Renaming>,
     accounts: Accounts,
     with_settings: bool,
+    /// What the backup has.
+    backed_up: NamespaceFilter,
 }
 
 /// Which users and roles are restored. They keep their names.
@@ -131,6 +145,7 @@ impl Selection {
                 false => Accounts::None,
             },
             with_settings: false,
+            backed_up: NamespaceFilter::default(),
         })
     }
 
@@ -142,6 +157,11 @@ impl Selection {
     /// Sets whether the settings of the server are restored although no pattern names them.
     pub fn with_settings(self, with_settings: bool) -> Self {
         Selection { with_settings, ..self }
+    }
+
+    /// Restricts the selection to what the filter of the backup keeps.
+    pub fn within(self, backed_up: NamespaceFilter) -> Self {
+        Selection { backed_up, ..self }
     }
 
     /// Whether the whole backup is restored, accounts aside.
@@ -174,7 +194,9 @@ impl Selection {
 
     /// Whether the patterns choose a name.
     pub fn includes(&self, namespace: &Namespace) -> bool {
-        (self.include.is_empty() || self.include.iter().any(|p| p.matches(namespace))) && !self.excludes(namespace)
+        (self.include.is_empty() || self.include.iter().any(|p| p.matches(namespace)))
+            && !self.excludes(namespace)
+            && self.backed_up.includes(namespace)
     }
 
     fn excludes(&self, namespace: &Namespace) -> bool {
@@ -196,5 +218,5 @@ impl Selection {
 }
 
 fn patterns(texts: &[String]) -> Result<Vec<Pattern>, NamingFault> {
-    texts.iter().map(|text| Pattern::new(text)).collect()
+    texts.iter().map(|text| Ok(Pattern::new(text)?)).collect()
 }

@@ -27,7 +27,7 @@ impl Namespaces {
             return Ok(Namespaces::OfUsers);
         }
         let patterns: Result<_, _> = patterns.iter().map(|text| Pattern::new(text)).collect();
-        patterns.map(Namespaces::Matching)
+        Ok(Namespaces::Matching(patterns?))
     }
 
     /// Whether a collection is chosen.

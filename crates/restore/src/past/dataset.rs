@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bson::Document;
 use bytes::Bytes;
 use headwater_head::difference::Lookup;
-use headwater_head::{Collection, Count, Scan};
+use headwater_head::{Collection, Count, HeadError, Scan};
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -119,6 +119,7 @@ impl Dataset {
 
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
     pub(super) async fn size(&self, name: &Namespace) -> Result<Count, Refusal> {
+        self.require_whole(name)?;
         let mut sum = Count {
             is_exact: true,
             ..Count::default()
@@ -158,6 +159,21 @@ impl Dataset {
         self.parts(name).first()?.table.as_ref()
     }
 
+    /// Fails if the backup lacks the documents of a collection, on any shard.
+    pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), Refusal> {
+        self.parts(name).iter().try_for_each(|part| {
+            match part
+                .data
+                .head()
+                .collection(part.uuid)
+                .is_some_and(Collection::is_partial)
+            {
+                true => Err(unreadable(HeadError::Partial(name.clone()))),
+                false => Ok(()),
+            }
+        })
+    }
+
     /// Whether a collection is capped.
     pub fn is_capped(&self, name: &Namespace) -> bool {
         self.definition(name).is_some_and(Collection::is_capped)
@@ -165,6 +181,7 @@ impl Dataset {
 
     /// Like [`Dataset::definition`], with a refusal that says what else has the name.
     pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, Refusal> {
+        self.require_whole(name)?;
         if let Some(collection) = self.definition(name) {
             return Ok(collection);
         }

@@ -120,14 +120,20 @@ pub async fn run(
     progress: &mut Progress,
     out: &Lines,
 ) -> Result<(), Refusal> {
-    let mut chosen = chosen(names, from.names().chain(to.names()))?;
+    let (mut chosen, lacking) = chosen(names, from.names().chain(to.names()), &[from, to])?;
     if let Some((reached, ..)) = &progress.0 {
         chosen.retain(|name| *name >= reached);
     } else {
         out.send(PastLine::From(from.at.into())).await?;
         out.send(PastLine::To(to.at.into())).await?;
         let earlier = if from.at <= to.at { from } else { to };
-        for doubt in earlier.doubts.iter().chain(&from.remarks).chain(&to.remarks) {
+        for doubt in earlier
+            .doubts
+            .iter()
+            .chain(&from.remarks)
+            .chain(&to.remarks)
+            .chain(&lacking)
+        {
             out.remark(doubt.clone()).await?;
         }
     }
@@ -160,16 +166,31 @@ pub async fn run(
 }
 
 /// The collections that are compared, of those that either side has.
+///
+/// Those whose documents a side lacks are named in a remark instead.
 pub(super) fn chosen<'a>(
     names: &Namespaces,
     all: impl Iterator<Item = &'a Namespace>,
-) -> Result<BTreeSet<&'a Namespace>, Refusal> {
-    let chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
+    sides: &[&Dataset],
+) -> Result<(BTreeSet<&'a Namespace>, Option<String>), Refusal> {
+    let mut chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
     if chosen.is_empty() && *names != Namespaces::OfUsers {
         let message = "--ns matches no collection on either side; check its spelling";
         return Err(Refusal::new(RefusalKind::NotFound, message));
     }
-    Ok(chosen)
+    let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_whole(name));
+    let lacking = Vec::from_iter(chosen.extract_if(.., |name| require(name).is_err()));
+    let Some(first) = lacking.first() else {
+        return Ok((chosen, None));
+    };
+    if chosen.is_empty() {
+        require(first)?;
+    }
+    let remark = format!(
+        "collections that the backup lacks because of its filter are not compared: {}, such as {first}",
+        lacking.len()
+    );
+    Ok((chosen, Some(remark)))
 }
 
 /// Counts and sends the differences of one collection.

@@ -39,12 +39,26 @@ impl Resumable for Listing {
             check_memory(all.len(), "the definitions", "use `headwater query`")
         };
         for name in dataset.names() {
-            let size = if self.sizes {
+            // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.
+            let is_whole = dataset.require_whole(name).is_ok();
+            if !is_whole
+                && dataset
+                    .members
+                    .iter()
+                    .any(|member| !member.head().filter().includes(name))
+            {
+                add(bson::rawdoc! { "excluded": name.to_string() }.as_bytes())?;
+                continue;
+            }
+            let Some(found) = dataset.definition(name) else {
+                continue;
+            };
+            let size = if self.sizes && is_whole {
                 dataset.size(name).await?
             } else {
                 Count::default()
             };
-            let collection = described(dataset.require(name).await?, size).map_err(Refusal::internal)?;
+            let collection = described(found, size).map_err(Refusal::internal)?;
             if collection.is_temporary() {
                 continue;
             }

@@ -124,7 +124,9 @@ fn whole(document: &[u8]) -> Element<'_> {
 fn unreadable(error: HeadError) -> Refusal {
     match error {
         HeadError::Store(error) => error.into(),
-        lost @ HeadError::Lost { .. } => Refusal::new(RefusalKind::NotRestorable, lost.to_string()),
+        lost @ (HeadError::Lost { .. } | HeadError::Partial(_)) => {
+            Refusal::new(RefusalKind::NotRestorable, lost.to_string())
+        }
         other => Refusal::internal(other),
     }
 }

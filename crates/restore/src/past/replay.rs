@@ -1,11 +1,11 @@
 //! The changes in a stretch of oplog, one by one, as users made them: transactions when they commit, collections by the
 //! names that they had then, and with a mark on what a migration between shards wrote.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use headwater_head::{Collection, Count, Head};
-use headwater_model::{CollectionUuid, Namespace, Optime, Ts};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter, Optime, Ts};
 use headwater_oplog::collection::index_name;
 use headwater_oplog::effect::Effect;
 use headwater_oplog::entry::{Batch, Entry, Op};
@@ -17,6 +17,7 @@ use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::Operation;
 use headwater_store::oplog_store::OplogReader;
 
+use super::Lines;
 use super::dropped_databases::{DroppedDatabase, DroppedDatabases};
 use super::meter::Meter;
 use super::renames::Renames;
@@ -163,6 +164,11 @@ pub struct Replay<'a> {
     effects: VecDeque<Effect>,
     databases: DroppedDatabases,
     renames: Renames,
+    dropped_partial: BTreeSet<CollectionUuid>,
+    /// Gets a warning for each filter that has left changes out.
+    out: &'a Lines,
+    /// The filter that was last warned of.
+    filter: Option<NamespaceFilter>,
 }
 
 impl<'a> Replay<'a> {
@@ -173,6 +179,7 @@ impl<'a> Replay<'a> {
         until: Ts,
         interest: &'a Interest,
         meter: &'a Meter,
+        out: &'a Lines,
     ) -> Self {
         let head = start.into_head();
         Replay {
@@ -189,6 +196,9 @@ impl<'a> Replay<'a> {
             effects: VecDeque::new(),
             databases: DroppedDatabases::default(),
             renames: Renames::default(),
+            dropped_partial: BTreeSet::new(),
+            out,
+            filter: None,
             head,
         }
     }
@@ -210,6 +220,20 @@ impl<'a> Replay<'a> {
                 false => self.read_entry()?,
             }
         }
+    }
+
+    /// Whether the filter of the backup leaves the collection of the last event out, under each of its names.
+    pub fn excludes(&self, event: &Event) -> bool {
+        !event
+            .renamed_to
+            .iter()
+            .chain([&event.namespace])
+            .any(|name| self.head.filter().includes(name))
+    }
+
+    /// Whether the backup has lacked the documents of a collection at any time so far.
+    pub fn lacks(&self, uuid: CollectionUuid) -> bool {
+        self.dropped_partial.contains(&uuid) || self.head.collection(uuid).is_some_and(Collection::is_partial)
     }
 
     /// The actions among the entries that took several of them.
@@ -265,6 +289,7 @@ impl<'a> Replay<'a> {
             let name = String::from_utf8_lossy(entry.ns);
             self.databases.end(name.trim_end_matches(".$cmd"), entry.position.ts);
         }
+        self.head.follow_filter(&entry).map_err(Refusal::internal)?;
         let mut effects = Vec::new();
         self.interpreter
             .interpret(&bytes, &mut effects)
@@ -287,7 +312,13 @@ impl<'a> Replay<'a> {
 
     async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, Refusal> {
         let (operation, uuid, key) = classify(&effect);
+        if matches!(effect, Effect::Omitted { .. }) || operation == Operation::Drop && self.lacks(uuid) {
+            self.warn_of_omission(uuid).await?;
+        }
         self.follow_actions(uuid, &effect);
+        if operation == Operation::Drop && self.lacks(uuid) {
+            self.dropped_partial.insert(uuid);
+        }
         match (&self.interest.follow, key) {
             (Follow::Nothing, Some(_)) => return Ok(self.event(operation, uuid, &effect)),
             (Follow::Key(wanted), Some(key)) if key != wanted => return Ok(None),
@@ -308,6 +339,22 @@ impl<'a> Replay<'a> {
         };
         self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
         Ok(event.map(|event| Event { after, ..event }))
+    }
+
+    async fn warn_of_omission(&mut self, uuid: CollectionUuid) -> Result<(), Refusal> {
+        let is_wanted = self
+            .head
+            .collection(uuid)
+            .is_some_and(|found| self.interest.namespaces.contains(found.namespace()));
+        if !is_wanted || self.filter.as_ref() == Some(self.head.filter()) {
+            return Ok(());
+        }
+        let filter = self.filter.insert(self.head.filter().clone());
+        self.out
+            .remark(format!(
+                "some changed documents are not known, since the filter of the backup kept {filter}"
+            ))
+            .await
     }
 
     fn follow_actions(&mut self, uuid: CollectionUuid, effect: &Effect) {
@@ -359,6 +406,7 @@ impl<'a> Replay<'a> {
             },
         ) = (self.visible_at, self.interest);
         let (namespace, renamed_to) = match effect {
+            Effect::Omitted { .. } => return None,
             Effect::Create { namespace, .. } => (namespace, None),
             Effect::Rename { to, .. } => (self.head.collection(uuid)?.namespace(), Some(to)),
             _ => (self.head.collection(uuid)?.namespace(), None),
@@ -430,6 +478,7 @@ fn classify(effect: &Effect) -> (Operation, CollectionUuid, Option<&DocumentKey>
         Effect::Rename { collection, .. } => (Operation::Rename, *collection, None),
         Effect::CreateIndexes { collection, .. } => (Operation::CreateIndex, *collection, None),
         Effect::DropIndex { collection, .. } => (Operation::DropIndex, *collection, None),
+        Effect::Omitted { collection, .. } => (Operation::Update, *collection, None),
         Effect::CollMod { collection, .. } | Effect::ConvertSeries { collection, .. } => {
             (Operation::Modify, *collection, None)
         }

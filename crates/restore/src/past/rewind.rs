@@ -91,6 +91,7 @@ impl Rewind {
             ));
         }
         let wanted = self.wanted.require(name).await?;
+        self.present.require_whole(name)?;
         let Some(present) = self.present.definition(name) else {
             return conflict(format!(
                 "{name} was dropped or renamed, and a rewind writes only documents; {restore}"

@@ -27,9 +27,13 @@ pub async fn run(
     out: &Lines,
 ) -> Result<(), Refusal> {
     let listed = live.collections(names).await?;
-    let chosen = chosen(names, from.names().filter(|name| is_users(name)).chain(listed.keys()))?;
+    let (chosen, lacking) = chosen(
+        names,
+        from.names().filter(|name| is_users(name)).chain(listed.keys()),
+        &[from],
+    )?;
     out.send(PastLine::From(from.at.into())).await?;
-    for doubt in &from.doubts {
+    for doubt in from.doubts.iter().chain(&lacking) {
         out.remark(doubt.clone()).await?;
     }
     for name in chosen {

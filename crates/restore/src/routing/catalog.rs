@@ -243,6 +243,7 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
         bytes: own().map(|one| one.bytes).sum(),
         // Each shard may also hold documents that it does not own.
         is_estimate: parts.len() > 1 || own().any(|one| one.is_estimate),
+        is_partial: own().any(|one| one.is_partial),
     };
     Resolved {
         definition,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_head::loss::shown_id;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::REPEATED_ID;
 
@@ -37,6 +37,7 @@ pub struct Merged {
     shards: Vec<String>,
     collections: BTreeMap<CollectionUuid, Resolved<dyn Source>>,
     repeats: Repeats,
+    filter: NamespaceFilter,
 }
 
 /// Length of the member's number in a row's key.
@@ -63,6 +64,7 @@ impl Merged {
             collections: all.map(|one| (one.definition.uuid, one)).collect(),
             shards: catalog.shards.into_keys().collect(),
             repeats,
+            filter: catalog.config.filter(),
         }
     }
 
@@ -80,6 +82,10 @@ impl Merged {
 
 #[async_trait]
 impl Source for Merged {
+    fn filter(&self) -> NamespaceFilter {
+        self.filter.clone()
+    }
+
     fn collections(&self) -> Vec<PointInTimeCollection> {
         self.collections.values().map(|one| one.definition.clone()).collect()
     }

@@ -39,14 +39,17 @@ impl Owned {
             collections.insert(own.uuid, (part(data.clone(), own), None));
         }
         for (name, resolved) in &catalog.collections {
+            let empty = |definition: &PointInTimeCollection| {
+                let empty = InMemoryCollections::default().with(definition.clone(), Vec::new());
+                let collection = empty.collections().remove(0);
+                part(Arc::new(empty), collection)
+            };
             let mut own = match resolved.parts.iter().find(|part| part.shard == shard) {
+                // The routing tables name a collection that the backup leaves out, so it must exist.
+                Some(own) if resolved.definition.is_partial => empty(&own.collection),
                 Some(own) => own.clone(),
                 // Servers require the primary shard of a database to have all its collections, even if they are empty there.
-                None if catalog.routing.is_primary(shard, name) => {
-                    let empty = InMemoryCollections::default().with(resolved.definition.clone(), Vec::new());
-                    let collection = empty.collections().remove(0);
-                    part(Arc::new(empty), collection)
-                }
+                None if catalog.routing.is_primary(shard, name) => empty(&resolved.definition),
                 None => continue,
             };
             own.collection.namespace = name.clone();

@@ -22,6 +22,7 @@ fn held(held: InMemoryCollections, namespace: &str, uuid: u8, documents: &[Docum
         documents: 0,
         bytes: 0,
         is_estimate: false,
+        is_partial: false,
     };
     held.with(collection, documents.iter().map(raw).collect())
 }

@@ -110,6 +110,7 @@ impl Mongod {
                 bytes: 0,
                 is_estimate: false,
                 namespace,
+                is_partial: false,
             };
             database.push((collection, documents));
         }

@@ -1,7 +1,7 @@
 //! Deployments, and the points in time that each can be restored to.
 
 use headwater_cluster::Command;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView, Rewrapped, SourceChanged, Timeline};
 use headwater_protocol::agent::Accepted;
 
@@ -18,6 +18,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/deployments/{name}", View, "deployment show", "Shows a deployment.", deployment),
         delete("/api/v1/deployments/{name}", Operate, "deployment remove", "Moves a deployment with all its snapshots to the trash.", remove_deployment),
         post("/api/v1/deployments/{name}/source", Operate, "deployment update", "Changes the connection string of the source, after an agent has tried it.", change_source),
+        post("/api/v1/deployments/{name}/filter", Operate, "deployment filter", "Replaces the filter that decides which collections are backed up.", set_filter),
         post("/api/v1/deployments/{name}/stop", Operate, "deployment stop", "Stops the backup of a deployment. Its snapshots stay.", change(|name| Command::SetDeploymentActive { name, active: false })),
         post("/api/v1/deployments/{name}/restart", Operate, "deployment restart", "Starts a stopped backup again.", change(|name| Command::SetDeploymentActive { name, active: true })),
         post("/api/v1/deployments/{name}/resync", Operate, "deployment resync", "Starts a new initial sync.", resync),
@@ -59,6 +60,18 @@ async fn change_source(request: Authorized, change: ChangeSource) -> Answer<Sour
         .api
         .deployments
         .change_source(&request.deployment()?, change)
+        .await?)
+}
+
+async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<DeploymentView> {
+    request.add_to_audit(Details {
+        about: Some(filter.to_string()),
+        ..Details::default()
+    });
+    Ok(request
+        .api
+        .deployments
+        .set_filter(&request.deployment()?, filter)
         .await?)
 }
 

@@ -36,6 +36,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
         created_ms: 0,
         key: None,
         directory: None,
+        filter: None,
     };
     let register = Command::RegisterReplicaSet {
         set: id.clone(),
@@ -59,6 +60,7 @@ async fn opened(set: &ReplicaSetContext) -> OpenReply {
         oplog_last: at(9),
         members: Vec::new(),
         shard: None,
+        can_filter: true,
     };
     set.open_stream(request).await.unwrap()
 }
@@ -75,6 +77,7 @@ pub(crate) fn begin(set: &ReplicaSetContext) -> Frame {
         fcv: "6.0".into(),
         tail_after: at(5),
         begin_applying: at(5),
+        filter: Default::default(),
     };
     let meta = CollectionMeta {
         db: "shop".into(),
@@ -197,6 +200,7 @@ async fn only_the_streaming_agent_can_end_an_incarnation() {
         looked: None,
         members: Vec::new(),
         only_secondary: None,
+        filter: None,
     };
     let lease = Command::GrantLease {
         deployment: set.id.deployment().clone(),

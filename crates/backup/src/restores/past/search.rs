@@ -210,7 +210,7 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         stretch: &Stretch,
         interest: &'a Interest,
-        out: &Lines,
+        out: &'a Lines,
     ) -> Result<Option<Replay<'a>>, Refusal> {
         if stretch.until == stretch.start.until {
             return Ok(None);
@@ -242,7 +242,14 @@ impl Reading {
             )).await?;
         }
         let reader = oplog.read(start.at()).skipping(selection.skips);
-        Ok(Some(Replay::new(start, reader, stretch.until, interest, &self.meter)))
+        Ok(Some(Replay::new(
+            start,
+            reader,
+            stretch.until,
+            interest,
+            &self.meter,
+            out,
+        )))
     }
 
     /// Chooses what is searched, with the lines that report it and its gaps. Without `since` the search covers the last `seconds`.

@@ -1,5 +1,7 @@
 //! Reads what the plan of an undo needs: the oplog of every member up to the present, and the documents before it.
 
+use std::collections::BTreeMap;
+
 use headwater_model::Ts;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -49,8 +51,23 @@ impl Reading {
                 let Some(mut replay) = self.start_replay(set, &stretch, &everything, out).await? else {
                     continue;
                 };
+                let mut changed = BTreeMap::new();
                 while let Some(event) = replay.next().await? {
+                    // The undo of its drop would bring such a collection back empty.
+                    if replay.excludes(&event) {
+                        continue;
+                    }
+                    if event.at > since && event.is_in(&intent.selector.namespaces) {
+                        changed
+                            .entry(event.collection)
+                            .or_insert_with(|| event.namespace.clone());
+                    }
                     survey.add(event, member, &mut journal).await?;
+                }
+                if let Some((_, name)) = changed.iter().find(|(uuid, _)| replay.lacks(**uuid)) {
+                    return Err(broken(&format!(
+                        "{name} entered or left the backup in that time; choose other collections with --ns"
+                    )));
                 }
             }
             let histories = journal.finish();

@@ -41,6 +41,9 @@ const FENCE_EVERY: Duration = Duration::from_secs(30);
 /// The pause between two attempts to read lost ranges from the source. It doubles, since each attempt burdens the source.
 const HEALING_PAUSE: Range<Duration> = Duration::from_secs(600)..Duration::from_secs(86_400);
 
+/// The pause after collections were copied. Each copy is a snapshot, so it doubles while an application keeps renaming new ones in.
+const COPY_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(600);
+
 /// The work of the Check child.
 pub struct CheckWork {
     set: Arc<ReplicaSetContext>,
@@ -51,6 +54,8 @@ pub struct CheckWork {
     fence_seen: Instant,
     /// When this child last requested a comparison because the head has lost blocks, and the pause after that.
     healing_asked: Option<(Instant, Duration)>,
+    /// When collections that had entered the backup were last copied, and the pause after that.
+    copied: Option<(Instant, Duration)>,
 }
 
 impl CheckWork {
@@ -62,6 +67,7 @@ impl CheckWork {
             compared: Instant::now(),
             fence_seen: Instant::now(),
             healing_asked: None,
+            copied: None,
         }
     }
 
@@ -114,6 +120,25 @@ impl CheckWork {
             Ok(false) => {}
         }
         Ok(())
+    }
+
+    /// Copies the collections that have entered the backup. A failure is returned as text, since it must not hold up checks.
+    async fn copy_entered(&mut self) -> Result<Option<String>, Fault> {
+        let live = &self.set.live_status;
+        let rests = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
+        if live.uncovered().is_none() || !live.last_report().is_streamed() || rests {
+            return Ok(None);
+        }
+        let recent = self.copied.filter(|(at, pause)| at.elapsed() < *pause + COPY_PAUSE.end);
+        let failure = match source::entering::copy_all(&self.set, &self.reach).await {
+            Ok(false) => return Ok(None),
+            Ok(true) => None,
+            Err(Fault::Blocked(why) | Fault::Retry(why)) => Some(format!("a collection cannot be copied: {why}")),
+            Err(fenced) => return Err(fenced),
+        };
+        let pause = recent.map_or(COPY_PAUSE.start, |(_, pause)| (2 * pause).min(COPY_PAUSE.end));
+        self.copied = Some((Instant::now(), pause));
+        Ok(failure)
     }
 
     /// Requests a comparison if the head has lost blocks, unless scheduled comparisons are turned off.
@@ -186,6 +211,9 @@ fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
 impl Work for CheckWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         damage::record_damage_from_reads(&self.set).await?;
+        if let Some(why) = self.copy_entered().await? {
+            return Ok(NextStep::Retry(COPY_PAUSE.start, why));
+        }
         let (state, record) = self.set.record()?;
         let known = state.integrity_of(&self.set.id);
         let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {

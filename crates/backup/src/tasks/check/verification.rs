@@ -152,7 +152,7 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
                         .differing
                         .push(format!("{} is defined differently", one.namespace()));
                 }
-                let digest = match one.layers() == other.layers() {
+                let digest = match one.layers() == other.layers() || one.is_partial() || other.is_partial() {
                     true => continue,
                     false => near.head().digest(uuid).await.map_err(damaged)?,
                 };

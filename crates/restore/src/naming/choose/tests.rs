@@ -14,6 +14,7 @@ fn collection(name: &str, options: Document) -> PointInTimeCollection {
         documents: 1,
         bytes: 10,
         is_estimate: false,
+        is_partial: false,
     }
 }
 

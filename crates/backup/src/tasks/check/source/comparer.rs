@@ -16,13 +16,14 @@ use super::documents::{self, Difference, Suspects};
 use super::ranges::{Compared, Range, Ranges, has_views};
 use super::sides::Sides;
 use crate::base::work::Fault;
+use crate::replica_set::head_requests::RepairKind;
 use crate::tasks::check::damage::{clear_damage, repair_or_record};
 use crate::tasks::check::finding::Finding;
 
 /// How often a document is read that changes each time. After that it is left to the next comparison.
 const LOOKS: usize = 3;
 /// How long corrections wait for others. Each repair is a snapshot, and a failover repeats what came after the last.
-const CORRECTIONS_WAIT: Duration = Duration::from_secs(120);
+pub(super) const CORRECTIONS_WAIT: Duration = Duration::from_secs(120);
 /// The memory that a correction takes beside its document.
 const CORRECTION_BYTES: u64 = 128;
 
@@ -306,7 +307,7 @@ impl Comparer {
             .map(|pending| pending.collections)
             .unwrap_or_default();
         if self.mode == Mode::Heal {
-            return self.sides.publish_healing().await;
+            return self.sides.publish_additions(RepairKind::Healing).await;
         }
         let Some((namespace, (what, _))) = collections.first_key_value() else {
             return Ok(());

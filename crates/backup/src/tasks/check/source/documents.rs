@@ -125,7 +125,7 @@ pub(super) async fn look(
     }
     let (uuid, keys) = (of.uuid, suspects.keys().cloned().collect::<Vec<_>>());
     let watch = move |head: &Head, repair: &Repair| {
-        head.collection(uuid)?;
+        head.collection(uuid).filter(|one| !one.is_partial())?;
         Some((head.applied().ts, head.watch(repair, uuid, &keys)))
     };
     let Some((at, backup)) = sides.head(watch).await? else {

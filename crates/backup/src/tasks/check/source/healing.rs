@@ -98,7 +98,7 @@ impl Run {
             Mode::Heal,
         );
         let stacks = |head: &Head, _: &Repair| -> Vec<(Compared, Vec<Layer>)> {
-            let readable = head.collections().filter(|one| is_readable(one.namespace()));
+            let readable = head.collections().filter(|one| is_readable(one));
             readable
                 .map(|one| (Compared::of(head, one), one.layers().to_vec()))
                 .collect()
@@ -174,7 +174,10 @@ async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Re
         let (uuid, end, begin) = (of.uuid, span.until.clone(), from.take());
         let open = move |head: &Head, _: &Repair| {
             let open = |one: &Collection| Ranges::open(head, one, begin).map(|ranges| ranges.ending(end));
-            head.collection(uuid).map(open).transpose()
+            head.collection(uuid)
+                .filter(|one| is_readable(one))
+                .map(open)
+                .transpose()
         };
         let Some(mut ranges) = comparer.sides.head(open).await?? else {
             return Ok(false);

@@ -8,6 +8,7 @@
 mod comparer;
 mod definitions;
 mod documents;
+pub(super) mod entering;
 pub(super) mod healing;
 mod ranges;
 pub(super) mod sides;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_cluster::scrub;
 use headwater_head::{Collection, Head, HeadError};
-use headwater_model::{CollectionUuid, Namespace, Phase};
+use headwater_model::{CollectionUuid, Phase};
 use tokio::time::Instant;
 
 use super::damage::clear_damage;
@@ -186,9 +187,10 @@ fn next_uuid(uuid: CollectionUuid) -> Option<CollectionUuid> {
     Some(CollectionUuid(next.to_be_bytes()))
 }
 
-/// Whether the agent can read a collection for a comparison.
-fn is_readable(name: &Namespace) -> bool {
-    name.is_kept() && !name.is_private_to_servers()
+/// Whether both sides can read a collection for a comparison.
+fn is_readable(collection: &Collection) -> bool {
+    let name = collection.namespace();
+    !collection.is_partial() && name.is_kept() && !name.is_private_to_servers()
 }
 
 /// Opens the first collection at or after a position; `None` if there is none. Views are compared with the definitions.
@@ -196,7 +198,7 @@ fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> 
     let mut left = head
         .collections()
         .filter(|collection| Some(collection.uuid()) >= position.collection);
-    let Some(next) = left.find(|collection| is_readable(collection.namespace()) && !has_views(collection)) else {
+    let Some(next) = left.find(|collection| is_readable(collection) && !has_views(collection)) else {
         return Ok(None);
     };
     let from = position.from.filter(|_| position.collection == Some(next.uuid()));

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::comparison::SourceReads;
-use crate::replica_set::head_requests::{HeadOwner, ReadRequest, RepairRequest};
+use crate::replica_set::head_requests::{HeadOwner, ReadRequest, RepairKind, RepairRequest};
 
 /// How long the agent may be silent about an order: two of its polls may be lost. One of release 0.1.0 never reports.
 const AGENT_WITHIN: Duration = Duration::from_secs(25);
@@ -51,17 +51,9 @@ impl Reach {
         of_head(self.head.read(ReadRequest { at_least, read }), answered).await
     }
 
-    async fn repair(&self, repair: Repair, example: Option<String>) -> Result<Ts, Fault> {
+    async fn repair(&self, repair: Repair, kind: RepairKind) -> Result<Ts, Fault> {
         let (answer, answered) = oneshot::channel();
-        of_head(
-            self.head.repair(RepairRequest {
-                repair,
-                example,
-                answer,
-            }),
-            answered,
-        )
-        .await
+        of_head(self.head.repair(RepairRequest { repair, kind, answer }), answered).await
     }
 }
 
@@ -119,26 +111,37 @@ impl Sides {
         at_least: Ts,
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
     ) -> Result<T, Fault> {
+        self.change_head(at_least, move |head, repair| {
+            head.as_if_without(repair, |head| read(head, repair))
+        })
+        .await
+    }
+
+    /// Runs a quick change on the head, once it has reached a position.
+    pub async fn change_head<T: Send + 'static>(
+        &self,
+        at_least: Ts,
+        change: impl FnOnce(&mut Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
         let repair = self.repair.clone();
-        let checked = move |head: &mut Head| {
-            let is_followed = head.is_followed_by(&repair);
-            is_followed.then(|| head.as_if_without(&repair, |head| read(head, &repair)))
-        };
+        let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| change(head, &repair));
         self.reach.read(at_least, checked).await?.ok_or_else(interrupted)
     }
 
     /// Lets the corrections take effect, and returns at which position.
     pub async fn publish_repair(&self, example: String) -> Result<Ts, Fault> {
-        self.reach.repair(self.repair.clone(), Some(example)).await
+        self.reach
+            .repair(self.repair.clone(), RepairKind::Difference(example))
+            .await
     }
 
-    /// Lets corrections take effect that only bring back what the head has lost.
-    pub async fn publish_healing(&self) -> Result<(), Fault> {
+    /// Lets corrections take effect that only add what the head lacks.
+    pub async fn publish_additions(&self, kind: RepairKind) -> Result<(), Fault> {
         // The image must be newer than all others, and than every deletion that the answers have shown.
         let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
         let read_until = *self.read_until.lock();
         self.reach(next.max(read_until)).await?;
-        self.reach.repair(self.repair.clone(), None).await.map(drop)
+        self.reach.repair(self.repair.clone(), kind).await.map(drop)
     }
 
     /// Records that a document was neither found equal nor corrected.

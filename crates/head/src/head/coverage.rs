@@ -1,0 +1,216 @@
+//! Which collections the head has: the filter leaves some out, and one that enters the backup is copied page by page.
+//!
+//! A partial collection keeps its definition, so that it is known when a rename or another filter lets it in. While it is
+//! copied it takes the oplog as usual. A page then replaces what is there for its documents, and the changes that they had
+//! since the page was ordered are applied again. The copy belongs to a [`Repair`], and counts once that takes effect.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_model::{CollectionUuid, NamespaceFilter};
+use headwater_oplog::effect::Effect;
+use headwater_oplog::entry::Entry;
+use headwater_oplog::filter::announced;
+use headwater_oplog::key::DocumentKey;
+
+use super::Head;
+use crate::collection::Collection;
+use crate::error::HeadFault;
+use crate::live::Counts;
+use crate::repair::Repair;
+
+/// What a copy needs next.
+pub enum NextPage {
+    /// The documents after this one, or from the beginning.
+    After(Option<Bytes>),
+    /// Nothing.
+    None,
+}
+
+impl Head {
+    /// The filter with which the last entry was stored.
+    pub fn filter(&self) -> &NamespaceFilter {
+        &self.filter
+    }
+
+    /// Removes the documents that a filter leaves out. The collections that it lets in stay partial until they are copied.
+    pub fn set_filter(&mut self, filter: NamespaceFilter) {
+        let excluded = self.collections().filter(|one| !filter.includes(one.namespace()));
+        for uuid in Vec::from_iter(excluded.map(Collection::uuid)) {
+            self.leave_out(uuid);
+        }
+        self.filter = filter;
+    }
+
+    /// Takes over the filter that an entry announces, before its effects are applied.
+    pub fn follow_filter(&mut self, entry: &Entry<'_>) -> Result<(), HeadFault> {
+        if let Some(filter) = announced(entry).map_err(HeadFault::Unreadable)? {
+            self.set_filter(filter);
+        }
+        Ok(())
+    }
+
+    /// By how much [`Head::live`] has changed since the last call only because collections left or entered the backup.
+    pub fn take_coverage_change(&mut self) -> Counts {
+        std::mem::take(&mut self.coverage_change)
+    }
+
+    fn record_coverage_change(&mut self, before: Counts) {
+        for ((sum, now), before) in self.coverage_change.iter_mut().zip(self.live.counts()).zip(before) {
+            *sum += now - before;
+        }
+    }
+
+    /// Drops the target of a rename. A partial successor does not count until it is copied, so only the documents that it
+    /// does not make up for are lost.
+    pub(super) fn drop_replaced(&mut self, target: CollectionUuid, successor: CollectionUuid) {
+        let [documents, collections, databases] = self.live.counts();
+        self.drop_collection(target);
+        if let Some(successor) = self.collection(successor).filter(|one| one.is_partial) {
+            let expected = (self.live.documents + successor.omitted_inserts) as i64;
+            self.record_coverage_change([documents.min(expected), collections, databases]);
+        }
+    }
+
+    /// The collections that a backup with this filter should have, and that the head lacks.
+    pub fn uncopied<'a>(&'a self, filter: &'a NamespaceFilter) -> impl Iterator<Item = &'a Collection> {
+        // The buffers of a resharding in `config` are never restored.
+        let partial = self
+            .collections()
+            .filter(|one| one.is_partial && one.namespace.is_kept() && one.namespace.db != "config");
+        partial.filter(|one| filter.includes(one.namespace()))
+    }
+
+    /// Begins to copy a partial collection, in place of what an earlier attempt has left.
+    pub fn begin_copy(&mut self, repair: &Repair, uuid: CollectionUuid) {
+        if self
+            .collection(uuid)
+            .is_some_and(|one| one.is_partial && self.filter.includes(one.namespace()))
+        {
+            self.clear(uuid);
+            let mut all = repair.0.lock();
+            all.copies.insert(uuid, false);
+            all.bound = None;
+        }
+    }
+
+    /// Prepares for a page that is read at the head's position or later. `None` if the collection has left the backup again.
+    pub fn begin_page(&self, repair: &Repair, uuid: CollectionUuid) -> Option<&Collection> {
+        let found = self.collection(uuid).filter(|_| self.is_copied(uuid));
+        repair.0.lock().page = found.map(|_| (uuid, Vec::new()));
+        found
+    }
+
+    /// Adds the page. The head must reach the position at which it was read before the repair takes effect, and for a capped
+    /// collection before this call.
+    pub fn end_page(&mut self, repair: &Repair, documents: Vec<Bytes>, is_last: bool) -> Result<NextPage, HeadFault> {
+        let (page, bound) = {
+            let mut all = repair.0.lock();
+            (all.page.take(), all.bound.take())
+        };
+        let Some((uuid, since)) = page.filter(|(uuid, _)| self.is_copied(*uuid)) else {
+            return Ok(NextPage::None);
+        };
+        if bound.is_some_and(|(.., has_moved)| has_moved) {
+            return Ok(NextPage::After(None));
+        }
+        let last = documents.last().filter(|_| !is_last).cloned();
+        let mut effects = replacing(uuid, documents, &since)?;
+        self.apply_effects(self.applied, &mut effects)?;
+        let mut all = repair.0.lock();
+        if let Some(last) = last
+            .as_ref()
+            .filter(|_| self.collection(uuid).is_some_and(Collection::is_capped))
+        {
+            all.bound = Some((
+                uuid,
+                DocumentKey::of_document(last).map_err(HeadFault::Unreadable)?,
+                false,
+            ));
+            since.iter().for_each(|effect| all.follow_bound(effect));
+        }
+        all.copies.insert(uuid, is_last);
+        Ok(if is_last { NextPage::None } else { NextPage::After(last) })
+    }
+
+    /// Whether the effect changes a document of a collection that the head neither has nor copies.
+    pub(super) fn lacks(&self, effect: &Effect) -> bool {
+        let (Effect::Put { collection, .. } | Effect::Change { collection, .. } | Effect::Delete { collection, .. }) =
+            effect
+        else {
+            return false;
+        };
+        self.had_partial
+            && self.collection(*collection).is_some_and(Collection::is_partial)
+            && !self.is_copied(*collection)
+    }
+
+    fn is_copied(&self, uuid: CollectionUuid) -> bool {
+        self.repair
+            .upgrade()
+            .is_some_and(|repair| repair.lock().copies.contains_key(&uuid))
+    }
+
+    pub(super) fn leave_out(&mut self, collection: CollectionUuid) {
+        let is_whole = self.collection(collection).is_some_and(|one| !one.is_partial);
+        if let Some(repair) = self.repair.upgrade().filter(|_| is_whole || self.is_copied(collection)) {
+            repair.lock().follow(collection, &Effect::Clear { collection });
+        }
+        if is_whole {
+            self.set_partial(collection, true);
+        }
+        self.clear(collection);
+    }
+
+    pub(super) fn set_partial(&mut self, uuid: CollectionUuid, is_partial: bool) {
+        let Some(mut changed) = self.collections.remove(&uuid) else {
+            return;
+        };
+        let before = self.live.counts();
+        self.live.remove(&changed);
+        (changed.is_partial, changed.running) = (is_partial, None);
+        changed.is_live = self.is_live(&changed);
+        self.live.add(&changed);
+        self.collections.insert(uuid, changed);
+        self.had_partial = true;
+        self.record_coverage_change(before);
+    }
+}
+
+/// The documents of a page, followed by the effects that they overwrite. New documents are inserted again too, which puts them
+/// behind the page in a capped collection.
+fn replacing(collection: CollectionUuid, documents: Vec<Bytes>, since: &[Effect]) -> Result<Vec<Effect>, HeadFault> {
+    let (mut effects, mut replaced) = (Vec::new(), BTreeSet::new());
+    for doc in documents {
+        let key = DocumentKey::of_document(&doc).map_err(HeadFault::Unreadable)?;
+        // A frame may have arrived twice.
+        if replaced.insert(key.clone()) {
+            effects.push(Effect::Put {
+                collection,
+                named: Bytes::new(),
+                key,
+                doc,
+                is_new: true,
+                inserted: true,
+            });
+        }
+    }
+    effects.extend(
+        since
+            .iter()
+            .filter(|effect| match effect {
+                Effect::Put {
+                    key, inserted: true, ..
+                } => {
+                    replaced.insert(key.clone());
+                    true
+                }
+                Effect::Put { key, .. } | Effect::Change { key, .. } | Effect::Delete { key, .. } => {
+                    replaced.contains(key)
+                }
+                _ => false,
+            })
+            .cloned(),
+    );
+    Ok(effects)
+}

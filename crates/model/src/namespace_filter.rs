@@ -1,0 +1,145 @@
+//! Which collections of a deployment are backed up.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::pattern::Pattern;
+use crate::{Namespace, limits};
+
+/// The collections whose documents are backed up. The databases `admin` and `config` always are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NamespaceFilter {
+    /// Patterns such as `db.coll` or `db.*`. If there are any, only the collections that match one are backed up.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub include: Vec<Pattern>,
+    /// Patterns of collections that are not backed up, even if they are included.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    pub exclude: Vec<Pattern>,
+}
+
+impl NamespaceFilter {
+    /// Whether it leaves nothing out.
+    pub fn is_empty(&self) -> bool {
+        self.include.is_empty() && self.exclude.is_empty()
+    }
+
+    /// Rejects a filter that cannot be meant.
+    pub fn check(&self) -> Result<(), String> {
+        let (most, longest) = (limits::FILTER_PATTERNS_MAX, limits::FILTER_PATTERN_MAX_BYTES);
+        let mut all = self.include.iter().chain(&self.exclude);
+        if all.clone().count() > most || all.any(|pattern| pattern.text().len() > longest) {
+            return Err(format!(
+                "a filter has at most {most} patterns of {longest} bytes each; combine names with *"
+            ));
+        }
+        self.exclude
+            .iter()
+            .try_for_each(|pattern| match (pattern.text(), pattern.text().split_once('.')) {
+                ("*" | "*.*", _) => {
+                    Err("this filter excludes everything; `headwater deployment stop` stops a backup".to_owned())
+                }
+                (text, Some((db @ ("admin" | "config"), _))) => Err(format!(
+                    "{text} cannot be excluded, since restores need the database {db}; remove that pattern"
+                )),
+                _ => Ok(()),
+            })
+    }
+
+    /// Whether the documents under this name are backed up.
+    pub fn includes(&self, name: &Namespace) -> bool {
+        if self.is_empty() || name.db == "admin" || name.coll == "system.views" {
+            return true;
+        }
+        if name.db == "config" {
+            // A resharding passes the documents of any collection through these.
+            let buffers = ["localReshardingOplogBuffer.", "localReshardingConflictStash."];
+            return !buffers.iter().any(|prefix| name.coll.starts_with(prefix));
+        }
+        let included = |test: &dyn Fn(&Pattern) -> bool| self.include.is_empty() || self.include.iter().any(test);
+        if is_transient(&name.coll) {
+            return included(&|pattern| pattern.covers(&name.db))
+                && !self.exclude.iter().any(|pattern| pattern.reaches_into(&name.db));
+        }
+        let owner = owner(&name.coll).map(|coll| Namespace::new(&name.db, coll));
+        let matches = |pattern: &Pattern| pattern.matches(owner.as_ref().unwrap_or(name));
+        included(&matches) && !self.exclude.iter().any(matches)
+    }
+}
+
+/// The collection that users see, for the buckets of a time series and the state of an encrypted collection.
+fn owner(coll: &str) -> Option<&str> {
+    coll.strip_prefix("system.buckets.")
+        .or_else(|| Some(coll.strip_prefix("enxcol_.")?.rsplit_once('.')?.0))
+}
+
+/// Whether a collection is filled under this name and then renamed. Its final name is not known yet, and may be an excluded one.
+fn is_transient(coll: &str) -> bool {
+    let prefixes = [
+        "tmp.agg_out.",
+        "system.buckets.tmp.agg_out.",
+        "system.resharding.",
+        "system.buckets.resharding.",
+        "headwater-restore.",
+    ];
+    prefixes.iter().any(|prefix| coll.starts_with(prefix))
+        || coll.starts_with("tmp") && (coll.ends_with(".renameCollection") || coll.contains(".convertToCapped."))
+}
+
+impl fmt::Display for NamespaceFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let listed = |patterns: &[Pattern]| Vec::from_iter(patterns.iter().map(Pattern::text)).join(", ");
+        match self.include.is_empty() {
+            true => f.write_str("everything")?,
+            false => write!(f, "only {}", listed(&self.include))?,
+        }
+        match self.exclude.is_empty() {
+            true => Ok(()),
+            false => write!(f, " except {}", listed(&self.exclude)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(include: &str, exclude: &str) -> NamespaceFilter {
+        let [include, exclude] =
+            [include, exclude].map(|all| all.split_whitespace().map(|text| Pattern::new(text).unwrap()).collect());
+        NamespaceFilter { include, exclude }
+    }
+
+    #[test]
+    fn internal_collections_follow_those_of_users() {
+        let filter = filter("shop.* crm.* hr.people", "shop.log*");
+        for (name, is_included) in [
+            ("shop.orders", true),
+            ("shop.logins", false),
+            ("other.orders", false),
+            ("other.system.views", true),
+            ("admin.system.users", true),
+            ("config.chunks", true),
+            ("config.localReshardingOplogBuffer.1.sh0", false),
+            ("shop.system.buckets.log", false),
+            ("hr.system.buckets.people", true),
+            ("hr.enxcol_.people.esc", true),
+            ("crm.tmp.agg_out.1", true),
+            ("shop.tmp.agg_out.1", false),
+            ("shop.tmpAb3xY.renameCollection", false),
+            ("hr.system.resharding.1", false),
+        ] {
+            assert_eq!(filter.includes(&Namespace::parse(name).unwrap()), is_included, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_filter_that_cannot_be_meant_is_rejected() {
+        for exclude in ["*", "admin.*", "config.chunks", &"a.b ".repeat(101), &"a.".repeat(200)] {
+            assert!(filter("", exclude).check().is_err(), "{exclude}");
+        }
+        assert_eq!(filter("*", "*.cache").check(), Ok(()));
+    }
+}
