@@ -129,7 +129,7 @@ fn with_spaces() -> impl FnMut(char) -> Vec<char> {
 /// An instant as users read it.
 pub fn text(at: &At) -> String {
     match at {
-        At::Latest => "the newest restorable instant".to_owned(),
+        At::Latest => "the newest restorable point in time".to_owned(),
         At::Snapshot(id) => format!("snapshot {id}"),
         At::Position(p) => crate::restore_point::position(*p),
         At::WallClock(ms) => crate::restore_point::wall_clock_here(*ms),

@@ -63,10 +63,10 @@ use global::Global;
 
 const EXAMPLES: &str = "\
 Examples:
-  headwater quickstart --uri mongodb://localhost:27017     everything in one process
-  headwater status                                         how every backup stands
-  headwater timeline shop                                  what can be restored
-  headwater restore shop --at -15m --to-dir ./dump         the data of a quarter of an hour ago
+  headwater quickstart --uri mongodb://localhost:27017     run a daemon and an agent
+  headwater status                                         show backup status
+  headwater timeline shop                                  show what can be restored
+  headwater restore shop --at -15m --to-dir ./dump         restore to 15 minutes ago
 ";
 
 fn exits() -> String {
@@ -90,32 +90,32 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try it: daemon and agent in one process, protecting one deployment
+    /// Try Headwater: back up one deployment with a daemon and an agent in one process
     Quickstart(quickstart::Quickstart),
     /// Run the backup server
     Daemon(daemon::Daemon),
-    /// Run an agent, which reads databases and sends them to the backup server
+    /// Run an agent, which streams databases to the backup server
     Agent(agent::Agent),
-    /// Add, change and remove the databases that are backed up
+    /// Add, update and remove the deployments to back up
     #[command(subcommand)]
     Deployment(deployment::Deployment),
-    /// Show the state of every backup
+    /// Show backup status
     Status(status::Status),
     /// Show what can be restored
     Timeline(timeline::Timeline),
     /// Take, list and delete snapshots
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
-    /// Show and change when snapshots are taken and how long they are kept
+    /// Show and change the snapshot schedule and retention
     #[command(subcommand)]
     Schedule(schedule::Schedule),
     /// Reclaim disk space of deleted and expired backups
     #[command(subcommand, visible_alias = "prune")]
     Groom(groom::Groom),
-    /// Keep the state before a loss until it is released
+    /// Exempt backups from expiry and deletion
     #[command(subcommand)]
     Hold(hold::Hold),
-    /// List deletions that wait, and take them back
+    /// List, revert and purge pending deletions
     #[command(subcommand)]
     Trash(trash::Trash),
     /// List and acknowledge alerts
@@ -124,10 +124,10 @@ enum Command {
     /// Verify that backups are intact and can be restored
     #[command(subcommand)]
     Verify(verify::Verify),
-    /// Former spelling of `verify data`
+    /// Former name of `verify data`
     #[command(hide = true)]
     Check(check::Check),
-    /// Former spelling of `verify restore`
+    /// Former name of `verify restore`
     #[command(name = "proof", subcommand, hide = true)]
     RestoreVerification(verification::RestoreVerification),
     /// Find documents as they were at a point in time
@@ -141,9 +141,9 @@ enum Command {
     Versions(past::versions::Versions),
     /// Compare two points in time
     Diff(past::diff::Diff),
-    /// Take back selected changes at the source, and keep all others
+    /// Revert selected changes at the source, keeping all other writes
     Undo(past::undo::Undo),
-    /// Return a collection at the source to an earlier state
+    /// Roll a collection at the source back to a point in time
     Rewind(past::rewind::Rewind),
     /// Restore data to any point in time
     Restore(Box<restore::Restore>),
@@ -152,7 +152,7 @@ enum Command {
     Restores(restores::Restores),
     /// Build the indexes that a restored data directory lacks
     BuildIndexes(restore::BuildIndexes),
-    /// Move backups to another storage, or get back what a versioned bucket had
+    /// Move backups to another store, or recover an earlier state of a versioned bucket
     #[command(subcommand)]
     Store(store::Store),
     /// Create and rotate the master keys of encrypted backups
@@ -164,7 +164,7 @@ enum Command {
     /// Show and change the cluster of backup servers
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Test everything that backups need, and say what to do
+    /// Diagnose problems and suggest fixes
     Doctor(doctor::Doctor),
     /// Collect information for a bug report
     #[command(subcommand)]
@@ -172,7 +172,7 @@ enum Command {
     /// Write the man pages, for packages
     #[command(hide = true)]
     ManPages {
-        /// Existing folder
+        /// Existing directory
         dir: PathBuf,
     },
     /// Explain exit codes, connection options and settings
@@ -181,7 +181,7 @@ enum Command {
     /// Print a completion script for a shell
     #[command(before_help = "Examples:\n  headwater completions bash > /etc/bash_completion.d/headwater\n")]
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
 }

@@ -33,10 +33,10 @@ fn decide(
             Exit::Usage,
             format!("{about} This needs a confirmation, and there is no terminal."),
         );
-        return Err(failure.help("give --yes to confirm from a script"));
+        return Err(failure.help("pass --yes to confirm from a script"));
     }
     let mut answer = String::new();
-    let asked = write!(output, "{about}\nType {name} to go on: ").and_then(|()| output.flush());
+    let asked = write!(output, "{about}\nType {name} to continue: ").and_then(|()| output.flush());
     asked
         .and_then(|()| input.read_line(&mut answer))
         .map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
@@ -76,7 +76,7 @@ mod tests {
         let failure = ask("shop\n", false, false).unwrap_err();
         assert_eq!(
             (failure.exit, failure.help.as_deref()),
-            (Exit::Usage, Some("give --yes to confirm from a script"))
+            (Exit::Usage, Some("pass --yes to confirm from a script"))
         );
     }
 }

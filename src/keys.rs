@@ -59,14 +59,15 @@ pub fn keep_of_cluster(dir: &Path, key: &str) -> Outcome {
         return Ok(());
     }
     keep(&kept, key.to_owned())?;
-    tracing::info!(file = %kept.display(), "the cluster's key is stored in this node's folder");
+    tracing::info!(file = %kept.display(), "the cluster's key is stored in this node's directory");
     Ok(())
 }
 
 fn without_cluster_key(kept: &Path) -> impl Fn(Failure) -> Failure {
     move |failure| {
         failure.help(format!(
-            "name the cluster's key with --cluster-key, or copy cluster.key from the folder of a node of the cluster to {}",
+            "pass the cluster's key with --cluster-key, or copy cluster.key from the directory of a node of the \
+             cluster to {}",
             kept.display()
         ))
     }
@@ -74,7 +75,7 @@ fn without_cluster_key(kept: &Path) -> impl Fn(Failure) -> Failure {
 
 /// Reads the keys in a node's folder, and creates those that are missing.
 pub fn of_node(dir: &Path) -> Outcome<Keys> {
-    std::fs::create_dir_all(dir).map_err(|e| file_fault("make the folder", dir, &e))?;
+    std::fs::create_dir_all(dir).map_err(|e| file_fault("create the directory", dir, &e))?;
     Ok(Keys {
         admin: read_or_make(&admin_file(dir))?,
         agent: read_or_make(&agent_file(dir))?,
@@ -89,7 +90,7 @@ fn read_or_make(path: &Path) -> Outcome<String> {
     match access::key_id(&key) {
         Some(_) => Ok(key),
         None => {
-            let failure = Failure::new(Exit::Auth, format!("{} holds no API key", path.display()));
+            let failure = Failure::new(Exit::Auth, format!("{} contains no API key", path.display()));
             Err(failure.help("remove the file: the daemon creates a new one, and the former key stops working"))
         }
     }
@@ -111,8 +112,11 @@ pub fn new_api_key() -> String {
 pub fn read(path: &Path) -> Outcome<String> {
     let text = read_text(path).map_err(|e| file_fault("read the key file", path, &e))?;
     key_in(&text).map(str::to_owned).map_err(|fault| {
-        let failure = Failure::new(Exit::Auth, format!("{} does not hold a key: {fault}", path.display()));
-        failure.help("a key file holds one key on one line")
+        let failure = Failure::new(
+            Exit::Auth,
+            format!("{} does not contain a key: {fault}", path.display()),
+        );
+        failure.help("a key file must contain one key on one line")
     })
 }
 
@@ -130,9 +134,9 @@ fn key_in(text: &str) -> Result<&str, String> {
         lines.retain(|(_, line)| !line.starts_with('#'));
     }
     let (number, line) = match lines[..] {
-        [] => return Err("it is empty, but for comments".to_owned()),
+        [] => return Err("it is empty or contains only comments".to_owned()),
         [one] => one,
-        [_, (second, _), ..] => return Err(format!("line {second} is one too many")),
+        [_, (second, _), ..] => return Err(format!("line {second} is an unexpected second line")),
     };
     let bare = written::value(line);
     let is_cluster_key = bare.len() == 2 * KEY_BYTES && bare.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -140,7 +144,7 @@ fn key_in(text: &str) -> Result<&str, String> {
     let key = if is_made { bare } else { line };
     match key.contains(|c: char| c.is_whitespace() || c.is_control()) {
         true => Err(format!("line {number} contains white space or a control character")),
-        false if key.len() > KEY_MAX_BYTES => Err(format!("line {number} is too long for one")),
+        false if key.len() > KEY_MAX_BYTES => Err(format!("line {number} is too long for a key")),
         false => Ok(key),
     }
 }
@@ -268,7 +272,7 @@ mod tests {
             ("", "empty"),
             ("# a\n# b\n", "empty"),
             ("\nsecret secret\n", "line 2 contains white space"),
-            ("secret\n# b\nsecret\n", "line 3 is one too many"),
+            ("secret\n# b\nsecret\n", "line 3 is an unexpected second line"),
         ] {
             let fault = key_in(text).unwrap_err();
             assert!(fault.contains(expected) && !fault.contains("secret"), "{fault}");

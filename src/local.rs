@@ -41,7 +41,7 @@ fn folder(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: &str) -
 /// Writes `local.json`.
 pub fn leave(path: &Path, local: &Local) -> Outcome {
     if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(|e| file_fault("make the folder", folder, &e))?;
+        std::fs::create_dir_all(folder).map_err(|e| file_fault("create the directory", folder, &e))?;
     }
     let text = serde_json::to_string_pretty(local).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
     keys::write_private(path, &format!("{text}\n"))
@@ -77,8 +77,9 @@ pub fn access(
             ca_pem: ca_certificates::read(ca_file)?,
         }),
         None => {
-            let failure = Failure::new(Exit::Auth, "no key is known for this service");
-            Err(failure.help("give --key-file or HEADWATER_KEY_FILE; it is in admin.key in the daemon's folder"))
+            let failure = Failure::new(Exit::Auth, "no API key was found for this service");
+            Err(failure
+                .help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
         }
     }
 }

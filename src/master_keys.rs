@@ -80,7 +80,7 @@ impl MasterKeys for KeyFile {
         let first = self.read().await?.into_iter().next();
         first
             .map(|key| key.id)
-            .ok_or_else(|| KeyFault(format!("the file {} holds no key", self.path.display())))
+            .ok_or_else(|| KeyFault(format!("the file {} contains no key", self.path.display())))
     }
 
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
@@ -110,7 +110,7 @@ impl MasterKeys for KeyCommand {
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
         let fault = |what: &str| {
             KeyFault(format!(
-                "the command {:?} {what}; try it by hand with HEADWATER_MASTER_KEY_NAME={id}",
+                "the command {:?} {what}; try it manually with HEADWATER_MASTER_KEY_NAME={id}",
                 // An argument or a variable may be a token, and this text reaches logs and support bundles.
                 self.command
                     .trim()
@@ -134,7 +134,7 @@ impl MasterKeys for KeyCommand {
             .map_err(|e| fault(&format!("could not be run: {e}")))?;
         let printed = zeroize::Zeroizing::new(output.stdout);
         if !output.status.success() {
-            return Err(fault(&format!("ended with {}", output.status)));
+            return Err(fault(&format!("exited with {}", output.status)));
         }
         let secret = std::str::from_utf8(&printed)
             .ok()

@@ -12,7 +12,7 @@ use headwater_client::failure::{Failure, Outcome};
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable tables.
     #[default]
     Table,
     /// One JSON document.

@@ -92,7 +92,7 @@ impl Recovery {
         .await
         .map_err(|e| {
             let failure = Failure::new(Exit::Failed, format!("the recovery was not completed: {e}"));
-            failure.help("empty the folder and run the same command again")
+            failure.help("empty the directory and run the same command again")
         })
     }
 }
@@ -102,16 +102,16 @@ pub async fn require_fresh(dir: &Path) -> Outcome {
     let folder = control_folder(dir);
     let there = folder
         .try_exists()
-        .map_err(|e| file_fault("look into the folder", dir, &e))?;
+        .map_err(|e| file_fault("read the directory", dir, &e))?;
     let has_no_number = async {
         let disk = open_disk(&Host::real()?, dir).await?;
         anyhow::Ok(Identity::load(&disk)?.is_none_or(|identity| identity.node.is_none()))
     };
     // The disk of a running daemon cannot be opened.
     if there && !has_no_number.await.unwrap_or(false) {
-        let message = format!("{} holds the control state of a node already", dir.display());
+        let message = format!("cannot recover into {}: it already contains node data", dir.display());
         return Err(Failure::new(Exit::Conflict, message)
-            .help("recover into an empty folder: --dir DIR; if its daemon only waits to join, stop it"));
+            .help("use an empty directory with --dir; if the daemon of this one is only waiting to join, stop it"));
     }
     Ok(())
 }
@@ -119,7 +119,7 @@ pub async fn require_fresh(dir: &Path) -> Outcome {
 /// The failure for a store that cannot be used.
 pub fn store_fault(error: StoreError) -> Failure {
     if matches!(error, StoreError::Locked { .. }) {
-        let help = "give the master key of the daemons: --master-key-file FILE, or the same settings file";
+        let help = "pass the master key of the daemons: --master-key-file FILE, or the same settings file";
         return Failure::new(Exit::Failed, error.to_string()).help(help);
     }
     let exit = match error {

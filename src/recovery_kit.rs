@@ -88,7 +88,7 @@ impl Kit {
         if let StoreUri::File(folder) = store {
             let folder = absolute(folder).unwrap_or_else(|_| folder.clone());
             self.not_included.push(format!(
-                "the backups in {}: that folder must outlive this machine",
+                "the backups in {}: that directory must outlive this machine",
                 folder.display()
             ));
             return StoreUri::File(folder).to_string();
@@ -123,8 +123,8 @@ impl Kit {
             .iter()
             .map(|(file, _)| format!("If the store is lost too, {file} takes the place of {SETTINGS}.\n\n"));
         format!(
-            "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe, apart from the store.\n\n\
-             Run these commands in this folder. A drill, which changes nothing:\n\n  \
+            "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe place, apart from the store.\n\n\
+             Run these commands in this directory. A drill, which changes nothing:\n\n  \
              headwater cluster recover --config {SETTINGS} --dry-run\n\n\
              A recovery, only if every daemon is lost, since it locks them out:\n\n  \
              headwater cluster recover --config {SETTINGS} --dir node\n  \

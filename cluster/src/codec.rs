@@ -50,7 +50,7 @@ pub enum CodecError {
         reason: String,
     },
     /// The bytes are no value of the type, or something follows it.
-    #[error("these bytes are not a {what}: {reason}")]
+    #[error("cannot decode the {what}: {reason}")]
     Decode {
         /// The type.
         what: &'static str,
@@ -69,7 +69,7 @@ pub enum CodecError {
         writer: Version,
     },
     /// The bytes are damaged, or stored under another key than the one they were written for.
-    #[error("a {what} does not match its checksum: the disk is damaged; let this node join again with an empty folder")]
+    #[error("a {what} does not match its checksum: the disk is damaged; rejoin this node with an empty directory")]
     Checksum {
         /// The type.
         what: &'static str,

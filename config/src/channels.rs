@@ -187,7 +187,7 @@ fn url(text: &str) -> Result<Option<Secret>, String> {
         Some((scheme, rest)) if !rest.is_empty() && !rest.contains(char::is_whitespace) => {
             Ok(Some(Secret(format!("{scheme}://{rest}"))))
         }
-        _ => Err("it must begin with http:// or https://, without blanks".to_owned()),
+        _ => Err("it must begin with http:// or https://, without spaces".to_owned()),
     }
 }
 
@@ -201,7 +201,7 @@ fn header(text: &str) -> Result<Option<(String, Secret)>, String> {
     let parts = text.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
     match parts {
         Some((name, _)) if OWN_HEADERS.contains(&name.to_ascii_lowercase().as_str()) => {
-            Err(format!("Headwater sets the header {name} itself; name another one"))
+            Err(format!("Headwater sets the header {name} itself; use another header"))
         }
         Some((name, value))
             if !name.is_empty()
@@ -237,7 +237,7 @@ fn address(text: &str) -> Result<String, String> {
     match fits {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "{text:?} is not an e-mail address; write for example backup@example.com"
+            "{text:?} is not an e-mail address; use, for example, backup@example.com"
         )),
     }
 }
@@ -248,7 +248,7 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
     let found = parts.map(address).collect::<Result<Vec<_>, _>>()?;
     match found.len() > RECIPIENTS_MOST {
         true => Err(format!(
-            "there are more than {RECIPIENTS_MOST} addresses, which mail servers refuse: use a mailing list"
+            "there are more than {RECIPIENTS_MOST} addresses, which mail servers reject: use a mailing list"
         )),
         false => Ok(found),
     }
@@ -459,7 +459,7 @@ mod tests {
             ),
             (
                 &[("webhook", "http://h"), ("webhookHeader", "Host: secret")],
-                "name another one",
+                "use another header",
             ),
             (&[("pagerDutyKey", "secret")], "32 letters and digits"),
             (&[("email", "ops")], "\"ops\" is not an e-mail address"),

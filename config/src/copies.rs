@@ -67,7 +67,9 @@ pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
     for (number, entry) in (1..).zip(written_copies(text)?) {
         let copy = checked(entry).map_err(|fault| format!("entry {number}: {fault}"))?;
         if all.iter().any(|other| other.name == copy.name || other.uri == copy.uri) {
-            return Err(format!("entry {number} has the name or the store of an earlier one"));
+            return Err(format!(
+                "entry {number} repeats the name or the store of an earlier entry"
+            ));
         }
         all.push(copy);
     }
@@ -82,7 +84,7 @@ pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
 
 fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
     let name = DeploymentName::new(written::value(&entry.name));
-    let name = name.map_err(|_| "its name must be like that of a deployment, such as vault or site-2")?;
+    let name = name.map_err(|_| "its name must follow the rules for deployment names, such as vault or site-2")?;
     let uri: StoreUri = written::value(&entry.uri).parse()?;
     if matches!(uri, StoreUri::Mongodb(_)) || uri.as_of().is_some() {
         return Err("its uri must be a directory, or a bucket without asOf".to_owned());
@@ -157,7 +159,10 @@ mod tests {
                 "[{name: a, uri: 'file:/a', retention: {daily: 36h}}]",
                 "whole number of days",
             ),
-            ("[{name: a, uri: 'file:/a'}, {name: b, uri: 'file:/a'}]", "earlier one"),
+            (
+                "[{name: a, uri: 'file:/a'}, {name: b, uri: 'file:/a'}]",
+                "earlier entry",
+            ),
         ] {
             for error in [
                 from_file(&format!("store:\n  copies: {list}\n")).unwrap_err(),

@@ -50,12 +50,12 @@ pub fn variable(path: &str) -> String {
 /// The node's own folder.
 pub const NODE_DIR: Key = Key {
     path: "node.dir",
-    meaning: "folder of this node: control state, cache, keys",
+    meaning: "data directory of this node: control state, cache, keys",
 };
 /// Where the service listens.
 pub const NET_LISTEN: Key = Key {
     path: "net.listen",
-    meaning: "address and port of the service",
+    meaning: "address and port to listen on",
 };
 /// Where other nodes reach this one.
 pub const NET_ADVERTISE: Key = Key {
@@ -65,17 +65,17 @@ pub const NET_ADVERTISE: Key = Key {
 /// The certificate of the service.
 pub const NET_TLS_CERT_FILE: Key = Key {
     path: "net.tls.certFile",
-    meaning: "file with the certificate chain of this node, PEM; empty for no TLS",
+    meaning: "PEM file with the certificate chain of this node; empty disables TLS",
 };
 /// The private key of that certificate.
 pub const NET_TLS_KEY_FILE: Key = Key {
     path: "net.tls.keyFile",
-    meaning: "file with its private key, PEM",
+    meaning: "PEM file with the private key of the certificate",
 };
 /// The authorities that it trusts.
 pub const NET_TLS_CA_FILE: Key = Key {
     path: "net.tls.caFile",
-    meaning: "file with the authorities that sign the certificates of other nodes, PEM; empty for the system's",
+    meaning: "PEM file with the certificate authorities that sign the certificates of other nodes; empty for the system's",
 };
 /// The cluster to join.
 pub const CLUSTER_JOIN: Key = Key {
@@ -90,7 +90,7 @@ pub const CLUSTER_KEY: Key = Key {
 /// How quickly nodes must answer each other.
 pub const CLUSTER_HEARTBEAT: Key = Key {
     path: "cluster.heartbeat",
-    meaning: "time within which nodes answer each other, the same for all nodes; 300ms for several sites",
+    meaning: "Raft heartbeat interval, the same for all nodes; use 300ms across sites",
 };
 /// Where backups are stored.
 pub const STORE_URI: Key = Key {
@@ -111,7 +111,8 @@ pub const STORE_SYNC_URI: Key = Key {
 /// How long deletions wait in the trash.
 pub const STORE_DELETION_DELAY: Key = Key {
     path: "store.deletionDelay",
-    meaning: "time for which a deletion can be taken back, the same for all nodes; empty leaves it as it is, 7d in a new cluster",
+    meaning: "how long deletions stay in the trash, the same for all nodes; empty keeps the current value, 7d in a \
+              new cluster",
 };
 /// Whether object locks are extended.
 pub const STORE_EXTEND_LOCKS: Key = Key {
@@ -126,42 +127,42 @@ pub const STORE_COPIES: Key = Key {
 /// How often snapshots are taken.
 pub const SNAPSHOTS_INTERVAL: Key = Key {
     path: "snapshots.interval",
-    meaning: "time between snapshots, unless a deployment says otherwise",
+    meaning: "default interval between snapshots",
 };
 /// Changes held in memory.
 pub const HEAD_MEMTABLE_BUDGET: Key = Key {
     path: "head.memtableBudget",
-    meaning: "changes held in memory before they are flushed to the store",
+    meaning: "memory for changes that are not yet flushed to the store",
 };
 /// Blocks held in memory.
 pub const HEAD_BLOCK_CACHE: Key = Key {
     path: "head.blockCache",
-    meaning: "blocks held in memory",
+    meaning: "size of the block cache",
 };
 /// How quickly everything stored is read.
 pub const CHECKS_FULL_SCAN_INTERVAL: Key = Key {
     path: "checks.fullScanInterval",
-    meaning: "time in which everything stored is read and verified once, a part every day; 0s for never",
+    meaning: "period in which the daily scrub verifies all stored data once; 0s disables it",
 };
 /// How fast it is read.
 pub const CHECKS_READ_RATE: Key = Key {
     path: "checks.readRate",
-    meaning: "limit of bytes that checks read per second",
+    meaning: "maximum bytes per second that checks read",
 };
 /// How often restores are tested.
 pub const CHECKS_RESTORE_TEST_INTERVAL: Key = Key {
     path: "checks.restoreTestInterval",
-    meaning: "time between automatic restore tests; 0s for none",
+    meaning: "interval between automatic restore tests; 0s disables them",
 };
 /// How often the backup is compared with its source.
 pub const CHECKS_SOURCE_INTERVAL: Key = Key {
     path: "checks.sourceInterval",
-    meaning: "time between automatic comparisons with the source, which read everything there within a week; 0s for none",
+    meaning: "interval between automatic comparisons with the source, which cover all data within a week; 0s disables them",
 };
 /// The service that accepts alerts as JSON.
 pub const ALERTS_WEBHOOK: Key = Key {
     path: "alerts.webhook",
-    meaning: "http://… or https://… to which the start and end of every alert is sent as JSON; empty for none",
+    meaning: "URL that receives the start and end of every alert as JSON; empty for none",
 };
 /// The header that this service requires.
 pub const ALERTS_WEBHOOK_HEADER: Key = Key {
@@ -177,12 +178,12 @@ pub const ALERTS_WEBHOOK_PROXY: Key = Key {
 /// The channel of Slack.
 pub const ALERTS_SLACK: Key = Key {
     path: "alerts.slack",
-    meaning: "address of an incoming webhook of Slack; empty for none",
+    meaning: "URL of a Slack incoming webhook; empty for none",
 };
 /// The channel or chat of Microsoft Teams.
 pub const ALERTS_TEAMS: Key = Key {
     path: "alerts.teams",
-    meaning: "address of a Workflows webhook of Microsoft Teams; empty for none",
+    meaning: "URL of a Microsoft Teams Workflows webhook; empty for none",
 };
 /// The service of PagerDuty.
 pub const ALERTS_PAGER_DUTY_KEY: Key = Key {
@@ -212,32 +213,32 @@ pub const ALERTS_SMTP: Key = Key {
 /// When the oplog is late.
 pub const ALERTS_OPLOG_LAG: Key = Key {
     path: "alerts.oplogLag",
-    meaning: "age of the newest oplog entry that raises an alert",
+    meaning: "oplog lag that raises an alert",
 };
 /// When an agent is missing.
 pub const ALERTS_AGENT_DOWN: Key = Key {
     path: "alerts.agentDown",
-    meaning: "silence of a deployment's agents that raises an alert",
+    meaning: "how long all agents of a deployment may be unresponsive before an alert",
 };
 /// When a node is missing.
 pub const ALERTS_NODE_DOWN: Key = Key {
     path: "alerts.nodeDown",
-    meaning: "silence of a node that raises an alert",
+    meaning: "how long a node may be unresponsive before an alert",
 };
 /// How much of the data must disappear to raise an alert.
 pub const ALERTS_LOSS_FRACTION: Key = Key {
     path: "alerts.lossShare",
-    meaning: "share of the documents, collections or databases whose disappearance at the source raises an alert; 0% for never",
+    meaning: "percentage of the source's documents, collections or databases whose loss raises an alert; 0% disables it",
 };
 /// How quickly it must disappear.
 pub const ALERTS_LOSS_WITHIN: Key = Key {
     path: "alerts.lossWithin",
-    meaning: "time within which this share disappears",
+    meaning: "time window for alerts.lossShare",
 };
 /// When a directory is nearly full.
 pub const ALERTS_FREE_SPACE: Key = Key {
     path: "alerts.freeSpace",
-    meaning: "free share of a daemon's file systems below which an alert is raised; 0% for never",
+    meaning: "percentage of free disk space below which a daemon raises an alert; 0% disables it",
 };
 /// The file with master keys.
 pub const ENCRYPTION_MASTER_KEY_FILE: Key = Key {
@@ -262,12 +263,13 @@ pub const ENCRYPTION_BY_DEFAULT: Key = Key {
 /// The service that notices when Headwater falls silent.
 pub const ALERTS_HEARTBEAT: Key = Key {
     path: "alerts.heartbeat",
-    meaning: "URL that the leader calls every minute while all is well, so that its service notices the loss of all daemons; empty for none",
+    meaning: "URL that the leader calls every minute while healthy, so that an external monitor detects the loss of \
+              all daemons; empty for none",
 };
 /// How fast an agent reads.
 pub const AGENT_READ_RATE: Key = Key {
     path: "agent.readRate",
-    meaning: "limit of bytes that an agent reads per second from databases in initial syncs, such as 50MB; 0 for none",
+    meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
 pub const KEYS: [Key; 44] = [

@@ -364,7 +364,7 @@ fn peers(text: &str) -> Result<Vec<String>, String> {
             });
             match fits {
                 true => Ok(bare.to_owned()),
-                false => Err(format!("{part:?} is not HOST:PORT; write for example backup1:7480")),
+                false => Err(format!("{part:?} is not HOST:PORT; use, for example, backup1:7480")),
             }
         })
         .collect()
@@ -372,7 +372,7 @@ fn peers(text: &str) -> Result<Vec<String>, String> {
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     text.parse()
-        .map_err(|_| format!("{text:?} is not an address with a port; write for example {DEFAULT_LISTEN}"))
+        .map_err(|_| format!("{text:?} is not an address with a port; use, for example, {DEFAULT_LISTEN}"))
 }
 
 pub(crate) fn time_between(text: &str, least: &str, most: &str) -> Result<u64, String> {
@@ -531,9 +531,9 @@ mod tests {
         for (text, message) in [
             (
                 "net:\n  listen: x\n",
-                "headwater.yaml:2: net.listen (address and port of the service): \"x\" is not an address",
+                "headwater.yaml:2: net.listen (address and port to listen on): \"x\" is not an address",
             ),
-            ("store:\n  uri: ftp://b\n", "write file:/path/to/folder, mongodb://"),
+            ("store:\n  uri: ftp://b\n", "write file:/path/to/directory, mongodb://"),
             ("snapshots:\n  interval: 1s\n", "1s is outside 1m to 52w"),
             ("cluster:\n  join: backup1\n", "\"backup1\" is not HOST:PORT"),
             (

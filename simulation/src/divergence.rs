@@ -90,7 +90,7 @@ async fn converge(world: &World) -> Result<(), Violation> {
 
 /// Until a comparison has repaired the backup, the status is right to ask for one.
 async fn converge_unrepaired(world: &World) -> Result<(), Violation> {
-    run::converge_despite(world, Some("changes met no document"))
+    run::converge_despite(world, Some("changes matched no document"))
         .await
         .map_or(Ok(()), Err)
 }

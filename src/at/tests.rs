@@ -127,7 +127,7 @@ fn what_could_mean_two_instants_is_refused_with_both() {
             "2026-10-25T02:30[Europe/Berlin]",
             &["2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z"],
         ),
-        ("2026-03-29 02:30", &["no clock showed"]),
+        ("2026-03-29 02:30", &["daylight saving time skipped"]),
         ("2026-11-20 15:20 CST", &["America/Chicago", "Asia/Shanghai"]),
         ("yesterday", &["whole day", "2026-11-21 15:25"]),
         ("2026-11-20", &["whole day", "2026-11-20 15:25"]),

@@ -166,7 +166,7 @@ impl Found {
         let Some(weekday) = self.weekday else { return Ok(date) };
         match date {
             Some(date) if date.weekday().to_monday_zero_offset() == weekday => Ok(Some(date)),
-            Some(_) => Err("has a day of the week that does not fit its date"),
+            Some(_) => Err("has a day of the week that does not match its date"),
             // The last such weekday, which may be today.
             None => {
                 let ago = (today.weekday().to_monday_zero_offset() - weekday).rem_euclid(7);
@@ -339,7 +339,7 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
     }
     if let Some((_, names)) = SEVERAL.iter().find(|(name, _)| *name == upper) {
         return Err(format!(
-            "{word} is the time of several places: write {names}, or an offset such as +01:00"
+            "{word} is an ambiguous time zone: write {names}, or an offset such as +01:00"
         ));
     }
     if let Some(offset) = upper
@@ -378,12 +378,12 @@ fn unambiguous(shown: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
     }
     match (instant.clone().earlier(), instant.later()) {
         (Ok(earlier), Ok(later)) if earlier.datetime() == later.datetime() => Err(format!(
-            "clocks showed {shown} twice that day: write {} or {}",
+            "{shown} occurred twice that day: write {} or {}",
             earlier.timestamp(),
             later.timestamp()
         )),
         _ => Err(format!(
-            "no clock showed {shown}: an hour was left out that day for summer time"
+            "{shown} does not exist: daylight saving time skipped that hour"
         )),
     }
 }

@@ -21,7 +21,7 @@ use crate::output::{Format, counted, table};
   headwater access revoke alice
   headwater access log --output json\n")]
 pub enum Access {
-    /// Create an API key and print it; it cannot be shown a second time
+    /// Create an API key and print it; it is shown only once
     #[command(group(ArgGroup::new("kind").required(true).args(["role", "agent"])))]
     #[command(before_help = "Examples:
   headwater access create alice --role viewer > alice.key
@@ -29,27 +29,27 @@ pub enum Access {
     Create {
         /// Name for the key
         name: KeyName,
-        /// Role: what the key allows
+        /// Role that sets the key's permissions
         #[arg(long, value_enum, ignore_case = true)]
         role: Option<Role>,
-        /// Create a key for an agent, which can send backups of its deployments and nothing else
+        /// Create an agent key, which can only upload backups of its deployments
         #[arg(long, requires = "deployment")]
         agent: bool,
-        /// Only for this deployment; may be given several times [default: all]
+        /// Limit the key to this deployment; may be repeated [default: all]
         #[arg(long, value_name = "NAME", add = complete::deployments())]
         deployment: Vec<DeploymentName>,
     },
-    /// List API keys, never their secrets
+    /// List API keys, without their secrets
     List,
     /// Show the audit log of changes and restores, newest first
     Log,
-    /// Revoke an API key at once
+    /// Revoke an API key immediately
     #[command(before_help = "Examples:\n  headwater access revoke alice --dry-run\n  headwater access revoke alice\n")]
     Revoke {
         /// Name of the key
         #[arg(add = complete::keys())]
         name: KeyName,
-        /// Show whose access would end, and change nothing
+        /// Show whose access would end, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
@@ -58,13 +58,13 @@ pub enum Access {
 /// The roles of people and programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Role {
-    /// Sees all states, but no document
+    /// Read status, but no documents
     Viewer,
-    /// Also changes what is backed up, and how
+    /// Read status and manage backups
     Operator,
-    /// Sees all states, and restores
+    /// Read status and restore data
     Restorer,
-    /// Everything
+    /// All permissions
     Admin,
 }
 

@@ -28,16 +28,17 @@ pub struct Agent {
     /// File in which the agent keeps its id [default: agent.id beside the key file]
     #[arg(long, value_name = "FILE")]
     id_file: Option<PathBuf>,
-    /// Limit of bytes that it reads per second in initial syncs and comparisons, for all databases together, such as 50MB [default: none]
+    /// Maximum bytes per second to read in initial syncs and comparisons, across all databases, such as 50MB [default:
+    /// unlimited]
     #[arg(long, value_name = "SIZE")]
     limit_rate: Option<String>,
-    /// How many collections, or parts of large ones, it reads at the same time in an initial sync of a replica set
+    /// Number of collections, or parts of large ones, to scan in parallel in the initial sync of a replica set
     #[arg(long, value_name = "N", default_value_t = SCANS_AT_ONCE, value_parser = scans)]
     scans: usize,
-    /// Settings file, of which an agent reads the section `agent`
+    /// Settings file; an agent reads only the `agent` section
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     config: Option<PathBuf>,
-    /// Format of log lines. HEADWATER_LOG chooses what is logged: warn, info, debug, or by module, such as
+    /// Format of log lines. HEADWATER_LOG sets the log level: warn, info, debug, or by module, such as
     /// info,headwater_actors=debug
     #[arg(long, value_enum, ignore_case = true, default_value = "text")]
     log_format: LogFormat,
@@ -46,7 +47,7 @@ pub struct Agent {
 fn scans(typed: &str) -> Result<usize, String> {
     let number = typed.trim().parse::<usize>().ok();
     let fits = number.filter(|number| (1..=SCANS_AT_ONCE_MAX).contains(number));
-    fits.ok_or_else(|| format!("it is a number from 1 to {SCANS_AT_ONCE_MAX}"))
+    fits.ok_or_else(|| format!("it must be a number from 1 to {SCANS_AT_ONCE_MAX}"))
 }
 
 impl Agent {
@@ -55,11 +56,11 @@ impl Agent {
         logging::start(self.log_format, false);
         let Some(key_file) = global.key_file else {
             let failure = Failure::new(Exit::Usage, "no API key is given");
-            return Err(failure.help("give --key-file; the key is in agent.key in the daemon's folder"));
+            return Err(failure.help("pass --key-file; the key is in agent.key in the daemon's directory"));
         };
         if global.service.is_empty() {
-            let failure = Failure::new(Exit::Usage, "no address of a backup server is given");
-            return Err(failure.help("give --service http://HOST:PORT"));
+            let failure = Failure::new(Exit::Usage, "no backup server address is set");
+            return Err(failure.help("pass --service http://HOST:PORT"));
         }
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
         let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;

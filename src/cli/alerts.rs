@@ -15,13 +15,13 @@ use crate::output::{Format, table};
   headwater alerts ack damage:shop/rs0 --comment 'resync tonight'
   headwater alerts test\n")]
 pub enum Alerts {
-    /// List alerts: open ones first, then those that ended
+    /// List alerts, open ones first
     List,
     /// Acknowledge an alert: show others that it is being worked on
     Ack {
         /// Id of the alert
         id: String,
-        /// Comment for others, such as the person in charge or what is done
+        /// Comment for other users, such as who is working on it
         #[arg(long, default_value = "seen")]
         comment: String,
     },
@@ -76,7 +76,7 @@ fn list(views: &[AlertView]) -> String {
     table(
         &["alert", "state", "begun", "acknowledged", "what"],
         rows.collect(),
-        "No alerts: all is well.",
+        "No alerts.",
     )
 }
 

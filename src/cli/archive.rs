@@ -37,8 +37,8 @@ impl Sink {
     pub fn check(&self) -> Outcome {
         match self {
             Sink::File(path) if path.symlink_metadata().is_ok() => {
-                let failure = Failure::new(Exit::Conflict, format!("{} exists already", path.display()));
-                Err(failure.help("choose another name, or remove what is there"))
+                let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+                Err(failure.help("choose another name, or remove it"))
             }
             Sink::Stdout | Sink::File(_) => Ok(()),
             Sink::Directory(path) => check_root(path).map_err(|e| Failure::new(Exit::Conflict, e.to_string())),
@@ -51,7 +51,7 @@ impl Sink {
         let outcome = tokio::select! {
             // The handlers must be there before the first file.
             biased;
-            () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; nothing of the archive was kept")),
+            () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; the partial archive was discarded")),
             outcome = self.take(client, started, &mut progress) => outcome,
         };
         progress.end();
@@ -82,9 +82,9 @@ impl Sink {
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
 pub async fn interrupted(client: &Client, id: u64) -> Failure {
     let why = restores::of(client, id).await.ok().and_then(|view| view.error);
-    let why = why.unwrap_or_else(|| "the connection broke".to_owned());
+    let why = why.unwrap_or_else(|| "the connection was lost".to_owned());
     Failure::new(Exit::Failed, format!("the archive stream was interrupted: {why}"))
-        .help("what arrived is not a whole backup and was not kept; run the command again")
+        .help("the incomplete archive was discarded; run the command again")
 }
 
 /// Waits until the service reports the end of a restore whose stream has ended.
@@ -200,7 +200,7 @@ fn stdout_fault(error: &std::io::Error) -> Failure {
 fn extraction_fault(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(
         Exit::Failed,
-        format!("cannot make the dump {}: {error}", path.display()),
+        format!("cannot create the dump {}: {error}", path.display()),
     )
 }
 

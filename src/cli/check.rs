@@ -26,13 +26,13 @@ pub struct Stored {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
-    /// Read and verify every byte, not only that everything is there
+    /// Read and verify every byte, instead of only checking that all objects exist
     #[arg(long, alias = "data")]
     full: bool,
-    /// Only this snapshot: its id, or the last part of it
+    /// Only this snapshot: its id, or a unique suffix of it
     #[arg(long, value_name = "ID", add = complete::snapshots())]
     snapshot: Option<SnapshotId>,
-    /// Do not wait until it is done; `verify status` shows its progress
+    /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]
     no_wait: bool,
 }
@@ -48,7 +48,7 @@ pub struct Past {
 /// Former spelling of `verify data` and `verify status`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(before_help = "Examples, as they are written now:
+#[command(before_help = "Examples with the current command names:
   headwater verify data shop
   headwater verify status shop\n")]
 pub struct Check {
@@ -60,7 +60,7 @@ pub struct Check {
 
 #[derive(Debug, Subcommand)]
 enum CheckCommand {
-    /// Show the last verifications, what is verified automatically, and known damage
+    /// Show recent verifications, their schedule, and known damage
     Status(Past),
 }
 
@@ -80,13 +80,13 @@ pub struct Compared {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
-    /// Compare every document, not only a part
+    /// Compare every document instead of a subset
     #[arg(long)]
     full: bool,
-    /// Report differences, and do not repair them
+    /// Report differences without repairing them
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait until it is done; `verify status` shows its progress
+    /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]
     no_wait: bool,
 }

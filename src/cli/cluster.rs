@@ -18,52 +18,52 @@ use crate::output::{Format, counted, table};
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
   headwater cluster status
-  headwater cluster actors shop   what the daemons are doing for shop
-  headwater cluster drain 2       before node 2 is taken down for long
-  headwater cluster undrain 2     it takes part again
-  headwater cluster remove 2      it never comes back under that number
+  headwater cluster actors shop   show the actors of shop
+  headwater cluster drain 2       move work off node 2 for maintenance
+  headwater cluster undrain 2     return node 2 to service
+  headwater cluster remove 2      remove node 2 permanently
   headwater cluster recover --store URI --dir DIR --dry-run\n")]
 pub enum Cluster {
-    /// Show the nodes: their states, votes and replica sets; and how a new node joins
+    /// Show each node's state, vote and replica sets, and the command to add a node
     Status,
     /// Show the supervision tree of every node: each actor's state, restarts and last error
     Actors {
-        /// Leave out the actors of all other deployments
+        /// Hide the actors of other deployments
         #[arg(add = complete::deployments())]
         deployment: Option<DeploymentName>,
     },
     /// Move all work off a node, for maintenance
     Drain {
-        /// Number of the node
+        /// Node number
         #[arg(add = complete::nodes())]
         node: u64,
     },
-    /// Let a drained node take part again
+    /// Return a drained node to service
     Undrain {
-        /// Number of the node
+        /// Node number
         #[arg(add = complete::nodes())]
         node: u64,
     },
-    /// Former spelling of `undrain`; without a number, shows how a new node joins
+    /// Former name of `undrain`; without a number, shows how a new node joins
     #[command(hide = true)]
     Add {
-        /// Number of the node
+        /// Node number
         #[arg(add = complete::nodes())]
         node: Option<u64>,
     },
     /// Remove a node from the cluster permanently
     Remove {
-        /// Number of the node
+        /// Node number
         #[arg(add = complete::nodes())]
         node: u64,
-        /// Show what would happen to the cluster, and change nothing
+        /// Show what would happen to the cluster, without changing anything
         #[arg(long)]
         dry_run: bool,
-        /// Skip the confirmation; scripts are never asked
+        /// Skip the confirmation; there is no prompt without a terminal
         #[arg(long)]
         yes: bool,
     },
-    /// Disaster recovery: begin a new cluster from the storage alone, after every daemon was lost
+    /// Create a new cluster from the store after losing all daemons
     Recover(Recover),
 }
 
@@ -176,8 +176,8 @@ fn after_removal(view: &ClusterView, leaving: &NodeView) -> String {
         (others, bearable) => format!("{} will remain, of which {bearable} may fail.", counted(others, "node")),
     };
     format!(
-        "Node {id} ({address}) will leave the cluster permanently.{owned} {then} Its keys stay valid until `headwater access revoke` \
-         ends them."
+        "Node {id} ({address}) will leave the cluster permanently.{owned} {then} Its keys stay valid until you run \
+         `headwater access revoke`."
     )
 }
 
@@ -190,8 +190,8 @@ fn text(view: &ClusterView) -> String {
     if view.leader.is_none() {
         out.push_str("\nNo leader: nothing can be changed until a majority of the nodes run and reach one another.");
         out.push_str(
-            "\nIf their addresses have changed, start each with all new ones in --join. If most are lost for good, run \
-             `headwater cluster recover`.\n`headwater restore NAME --store URI` restores without them.",
+            "\nIf their addresses have changed, start each with all new ones in --join. If most are permanently lost, \
+             run `headwater cluster recover`.\n`headwater restore NAME --store URI` restores without them.",
         );
     } else if lost > 0 {
         // A majority is counted of all voters, the lost ones included.
@@ -230,9 +230,9 @@ fn waiting(view: &ClusterView, upgrade: &UpgradeView) -> String {
         ));
     }
     match cures.is_empty() {
-        true => format!("Every node runs {version} or newer; its new features are being switched on."),
+        true => format!("Every node runs {version} or newer; its new features are being enabled."),
         false => format!(
-            "What {version} adds stays off until every node runs it: {}.",
+            "The new features of {version} stay disabled until every node runs it: {}.",
             cures.join("; ")
         ),
     }
@@ -261,7 +261,7 @@ fn row(node: &NodeView) -> Vec<String> {
 
 fn state(node: &NodeView) -> String {
     match node {
-        NodeView { answers: false, .. } => format!("silent for {} s", node.silent_ms / 1000),
+        NodeView { answers: false, .. } => format!("unresponsive for {} s", node.silent_ms / 1000),
         NodeView { leaving: true, .. } => "leaving".to_owned(),
         NodeView { draining: true, .. } => "drained".to_owned(),
         _ => "healthy".to_owned(),
@@ -271,8 +271,7 @@ fn state(node: &NodeView) -> String {
 fn how_to_join(view: &ClusterView) -> String {
     let addresses: Vec<&str> = view.nodes.iter().map(|node| node.address.as_str()).collect();
     format!(
-        "To add a node, run this on its machine, with the same store, and cluster.key copied from the folder of any node:\n  \
-         headwater daemon --dir DIR --join {} --listen ADDR --store URI --cluster-key cluster.key",
+        "To add a node, run this on its machine, with the same store, and cluster.key copied from the directory of any node:\n  headwater daemon --dir DIR --join {} --listen ADDR --store URI --cluster-key cluster.key",
         addresses.join(",")
     )
 }
@@ -314,7 +313,7 @@ mod tests {
         lost.nodes[2].answers = false;
         lost.nodes[2].silent_ms = 12_000;
         let shown = text(&lost);
-        assert!(shown.contains("silent for 12 s"), "{shown}");
+        assert!(shown.contains("unresponsive for 12 s"), "{shown}");
         assert!(
             shown.contains("1 of 3 voting nodes does not answer; no further node may fail."),
             "{shown}"
@@ -350,7 +349,7 @@ mod tests {
         });
         let shown = text(&mixed);
         assert!(
-            shown.contains("stays off until every node runs it: upgrade node 2; start node 3 again"),
+            shown.contains("stay disabled until every node runs it: upgrade node 2; start node 3 again"),
             "{shown}"
         );
         assert!(shown.contains("cluster remove 3"), "{shown}");

@@ -26,37 +26,37 @@ use crate::{keys, signals, systemd};
   headwater daemon --listen 10.0.0.1:7480 --tls-cert node1.pem --tls-key node1.key --ca-file ca.pem
   headwater daemon --config /etc/headwater.yaml\n")]
 pub struct Daemon {
-    /// Folder of this node; its keys are created there at the first start: admin.key, agent.key
+    /// Data directory of this node; admin.key and agent.key are created there on first start
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Address and port to listen on [default: 127.0.0.1:7480]
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
-    /// Begin a cluster that others can join, if DIR belongs to none; so does a daemon without --init and --join
+    /// Create a new cluster (the default without --join). Ignored if DIR already belongs to one
     #[arg(long, conflicts_with = "join")]
     init: bool,
-    /// Join the cluster of these nodes, if DIR belongs to none
+    /// Join the cluster of these nodes, unless DIR already belongs to one
     #[arg(long, value_name = "ADDR[,ADDR]")]
     join: Option<String>,
-    /// Let all nodes have the same --join and --cluster-key, as in Kubernetes: the first of the list begins the cluster, if
-    /// the store belongs to none
+    /// Start all nodes with the same --join and --cluster-key, as in Kubernetes. The first node in the list creates the
+    /// cluster, unless the store already belongs to one
     #[arg(long, conflicts_with = "init")]
     bootstrap: bool,
-    /// Address and port at which other nodes reach this one [default: that of --listen]
+    /// Address and port at which other nodes reach this one [default: same as --listen]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
     /// File with the cluster's key, which the first node created; a copy is kept for later starts [default: cluster.key in
     /// DIR]
     #[arg(long, value_name = "FILE")]
     cluster_key: Option<PathBuf>,
-    /// Storage of the backups, the same for all nodes of a cluster: file:PATH, s3://…, gs://…, az://… or mongodb://…; see
-    /// docs/STORES.md [default: the folder store in DIR]
+    /// Backup store, the same for all nodes of a cluster: file:PATH, s3://…, gs://…, az://… or mongodb://…; see
+    /// docs/STORES.md [default: DIR/store]
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// File with this node's certificate chain, PEM: all callers must then use https://
+    /// PEM file with this node's certificate chain; clients must then use https://
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// File with its private key, PEM
+    /// PEM file with the certificate's private key
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
     /// File with master keys for encrypted deployments, one line NAME KEY for each, the current one first;
@@ -66,7 +66,7 @@ pub struct Daemon {
     /// Settings file
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
-    /// Format of log lines. HEADWATER_LOG chooses what is logged: warn, info, debug, or by module, such as
+    /// Format of log lines. HEADWATER_LOG sets the log level: warn, info, debug, or by module, such as
     /// info,headwater_actors=debug
     #[arg(long, value_enum, ignore_case = true, default_value = "text")]
     log_format: LogFormat,
@@ -108,7 +108,7 @@ impl Daemon {
         }
         if self.bootstrap && settings.join.is_empty() {
             let failure = Failure::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
-            return Err(failure.help("give all of them with --join, each as its --advertise says"));
+            return Err(failure.help("pass the --advertise address of every node with --join"));
         }
         let keys = keys::of_node(&settings.dir)?;
         let listen = settings.listen;
@@ -225,7 +225,7 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
     )
     .await
     .map_err(|e| {
-        let failure = Failure::new(Exit::Failed, format!("cannot serve at {listen}: {e}"));
-        failure.help("another daemon may run already; choose another address with --listen")
+        let failure = Failure::new(Exit::Failed, format!("cannot listen on {listen}: {e}"));
+        failure.help("another daemon may already be running; choose another address with --listen")
     })
 }

@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
   headwater deployment list
   headwater deployment stop shop\n")]
 pub enum Deployment {
-    /// Back up a deployment from now on
+    /// Start backing up a deployment
     #[command(before_help = "Examples:
   headwater deployment add shop --uri mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0
   HEADWATER_SOURCE_URI=mongodb://… headwater deployment add shop --snapshot-interval 1h\n")]
@@ -40,14 +40,14 @@ pub enum Deployment {
         name: DeploymentName,
         #[command(flatten)]
         source: Source,
-        /// Time between snapshots [default: that of the service, 6h]
+        /// Interval between snapshots [default: the daemon's snapshots.interval, 6h]
         #[arg(long, value_name = "TIME", value_parser = interval_seconds)]
         snapshot_interval: Option<u64>,
-        /// Encrypt all its data in the store; the daemons need a master key. This cannot be changed later [default: as the
-        /// service is set, off]
+        /// Encrypt the deployment's data in the store; the daemons need a master key. This cannot be changed later
+        /// [default: the daemon's encryption.byDefault, off]
         #[arg(long)]
         encrypt: bool,
-        /// Do not encrypt, whatever the service is set to
+        /// Do not encrypt, even if encryption.byDefault is on
         #[arg(long, conflicts_with = "encrypt")]
         no_encrypt: bool,
         /// Stop the balancer of a sharded cluster while a checkpoint is taken, and start it again afterwards; checkpoints are
@@ -59,8 +59,8 @@ pub enum Deployment {
     },
     /// Change the connection string: a new password, other hosts or options, a renamed replica set
     ///
-    /// An agent tries it first. The backup continues where it was if the source still holds the last stored oplog entry;
-    /// otherwise nothing is changed.
+    /// An agent tests it first. The backup continues where it left off if the source still holds the last stored oplog
+    /// entry; otherwise nothing is changed.
     #[command(before_help = "Examples:
   headwater deployment update shop --uri mongodb://backup:NEW@db1,db2/?replicaSet=rs0
   HEADWATER_SOURCE_URI=mongodb://… headwater deployment update shop
@@ -72,7 +72,8 @@ pub enum Deployment {
         name: DeploymentName,
         #[command(flatten)]
         source: Source,
-        /// Use another source, or one that lost its oplog: everything is copied again, and the snapshots stay
+        /// Accept a different source, or one that lost its oplog. Starts a new initial sync and keeps existing
+        /// snapshots
         #[arg(long)]
         new_source: bool,
         #[command(flatten)]
@@ -95,13 +96,13 @@ pub enum Deployment {
         #[arg(add = complete::deployments())]
         name: DeploymentName,
     },
-    /// Continue the backup after a stop
+    /// Resume a stopped backup
     Restart {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
     },
-    /// Copy everything again; older snapshots stay restorable
+    /// Start a new initial sync; existing snapshots stay restorable
     #[command(
         before_help = "Examples:\n  headwater deployment resync shop --dry-run\n  headwater deployment resync shop --wait\n"
     )]
@@ -109,13 +110,13 @@ pub enum Deployment {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// Wait until everything is copied
+        /// Wait for the initial sync to finish
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
-        /// Show what would be read again, and change nothing
+        /// Show what would be read again, without changing anything
         #[arg(long)]
         dry_run: bool,
-        /// Skip the confirmation; scripts are never asked
+        /// Skip the confirmation; there is no prompt without a terminal
         #[arg(long)]
         yes: bool,
     },
@@ -127,7 +128,7 @@ pub enum Deployment {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// Show what would be removed and what could no longer be restored, and change nothing
+        /// Show what would be removed and what could no longer be restored, without changing anything
         #[arg(long)]
         dry_run: bool,
         /// Skip the confirmation
@@ -338,8 +339,8 @@ fn updated(changed: &SourceChanged) -> String {
     let DeploymentView { name, uri, .. } = &changed.deployment;
     let then = match (changed.resync, &changed.untried) {
         (true, _) => "a new initial sync begins, and the snapshots stay".to_owned(),
-        (false, None) => "the backup continues where it was".to_owned(),
-        (false, Some(why)) => format!("it was not tested, since only login and options differ: {why}"),
+        (false, None) => "the backup continues where it left off".to_owned(),
+        (false, Some(why)) => format!("it was not tested, since only credentials and options differ: {why}"),
     };
     format!("{name} is read from {uri} now; {then}.\nnext: headwater status") + &remarks(&changed.deployment)
 }

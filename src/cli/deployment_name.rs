@@ -55,7 +55,7 @@ fn only(mut names: Vec<DeploymentName>) -> Outcome<DeploymentName> {
         (Some(last), others) => {
             let names: Vec<&str> = others.iter().chain([&last]).map(DeploymentName::as_str).collect();
             let message = format!("there are {} deployments: {}", names.len(), names.join(", "));
-            Err(Failure::new(Exit::Usage, message).help("name the one that you mean"))
+            Err(Failure::new(Exit::Usage, message).help("specify one of them"))
         }
     }
 }

@@ -18,10 +18,10 @@ pub enum Explain {
     /// Explain an exit code
     #[command(before_help = "Examples:\n  headwater explain exit 8\n  headwater explain exit $?\n")]
     Exit {
-        /// The number
+        /// Exit code
         code: u8,
     },
-    /// Explain how commands find the backup server, and the options that every command has
+    /// Explain how commands find the backup server, and the global options
     Connection,
     /// Print a settings file for `daemon --config` with every setting, its meaning and its default
     Settings,
@@ -43,24 +43,25 @@ const OPTIONS: [(&str, Option<&str>, &str); 4] = [
     (
         "--service URL[,URL]",
         Some("HEADWATER_SERVICE"),
-        "Address of the backup server, such as https://backup1:7480. Of several, the first that answers is used. Without it: the \
-         quickstart of this user, else http://127.0.0.1:7480",
+        "Address of the backup server, such as https://backup1:7480. With several, the first reachable one is used. \
+         Default: this user's quickstart, else http://127.0.0.1:7480",
     ),
     (
         "--key-file FILE",
         Some("HEADWATER_KEY_FILE"),
-        "File with the API key. A daemon writes that of its administrator to admin.key in its folder; `headwater access create` \
-         makes others. Without it: the key of the quickstart of this user",
+        "File with the API key. A daemon writes the admin key to admin.key in its directory; `headwater access \
+         create` creates more keys. Default: the key of this user's quickstart",
     ),
     (
         "--ca-file FILE",
         Some("HEADWATER_CA_FILE"),
-        "CA certificates to trust, PEM, for a backup server with https://. Without it: those of the system",
+        "PEM file with the CA certificates to trust for an https:// backup server. Default: the system's certificates",
     ),
     (
         "--output table|json",
         None,
-        "Output format; `query` also takes csv. Results go to standard output, everything else to standard error; with json errors are documents as well",
+        "Output format; `query` also supports csv. Results go to standard output, everything else to standard error. \
+         With json, errors are JSON too",
     ),
 ];
 

@@ -32,10 +32,10 @@ use crate::{keys, logging, restore_point};
 #[command(next_help_heading = "Without a daemon")]
 #[command(group(ArgGroup::new("without_daemon").multiple(true).args(["store", "config"])))]
 pub struct FromStore {
-    /// Read this storage of backups, and ask no daemon; a key or a mount that can only read is enough
+    /// Read directly from this store, without a daemon; read-only access is sufficient
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// Read the storage that this settings file of a daemon names, with its store of the oplog and its master keys
+    /// Read directly from the stores in this daemon settings file, using its master keys
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// File with the master key, if the deployment is encrypted
@@ -71,7 +71,7 @@ impl Wanted {
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let scratch = scratch.map_err(|e| file_fault("make a directory in", &std::env::temp_dir(), &e))?;
+        let scratch = scratch.map_err(|e| file_fault("create a directory in", &std::env::temp_dir(), &e))?;
         let (api, server) = Api::reading(self.open(format, scratch.path()).await?);
         let key = keys::new_api_key();
         api.access.admit(&key, KeyRole::Admin, "command").await?;
@@ -125,8 +125,8 @@ impl Wanted {
             recovery.check().await?;
         }
         let plan = recovery.plan().map_err(|_| {
-            let failure = Failure::new(Exit::NotFound, format!("{} holds no backup", settings.store));
-            failure.help("give the same --store, or the same settings file, as the daemons have")
+            let failure = Failure::new(Exit::NotFound, format!("{} contains no backup", settings.store));
+            failure.help("pass the same --store or settings file that the daemons use")
         })?;
         if format == Format::Table {
             eprintln!("{}", origin(&plan.report));
@@ -158,7 +158,7 @@ fn origin(report: &Report) -> String {
     });
     let catalog = report.catalog.as_deref().unwrap_or("no catalog");
     format!(
-        "reading the store without a daemon, by {catalog}{}",
+        "reading the store without a daemon, using {catalog}{}",
         until.unwrap_or_default()
     )
 }

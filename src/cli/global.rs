@@ -14,8 +14,8 @@ use crate::output::Format;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Service")]
 pub struct Global {
-    /// Address of the backup server; of several, the first that answers is used [default: the quickstart of this user, else
-    /// http://127.0.0.1:7480]
+    /// Address of the backup server; with several, the first reachable one is used [default: this user's quickstart,
+    /// else http://127.0.0.1:7480]
     #[arg(
         long,
         global = true,
@@ -24,10 +24,10 @@ pub struct Global {
         value_delimiter = ','
     )]
     pub service: Vec<String>,
-    /// File with the API key [default: that of the quickstart of this user]
+    /// File with the API key [default: the key of this user's quickstart]
     #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_KEY_FILE", value_parser = typed::path())]
     pub key_file: Option<PathBuf>,
-    /// CA certificates to trust, PEM, for a backup server with https:// [default: the system's]
+    /// PEM file with the CA certificates to trust for an https:// backup server [default: the system's]
     #[arg(long, global = true, value_name = "FILE", env = "HEADWATER_CA_FILE", value_parser = typed::path())]
     pub ca_file: Option<PathBuf>,
     /// Output format

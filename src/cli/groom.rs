@@ -23,23 +23,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
   headwater groom run shop --dry-run
   headwater groom run shop\n")]
 pub enum Groom {
-    /// Show the last groom, and when the next one is due and why
+    /// Show the last groom (garbage collection), and when the next one is due and why
     #[command(before_help = "Examples:\n  headwater groom status shop\n")]
     Status {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
     },
-    /// Reclaim space now, however little there is
+    /// Reclaim space now, even below the automatic threshold
     #[command(before_help = "Examples:\n  headwater groom run shop --dry-run\n")]
     Run {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
-        /// Show what would be removed, and change nothing
+        /// Show what would be removed, without changing anything
         #[arg(long)]
         dry_run: bool,
-        /// Do not wait until it is done
+        /// Do not wait for completion
         #[arg(long)]
         no_wait: bool,
     },

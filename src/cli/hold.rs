@@ -22,41 +22,41 @@ use crate::restore_point;
   headwater hold release shop 3
   headwater hold expect shop 'logs.*' sessions.expired\n")]
 pub enum Hold {
-    /// List holds; Headwater places one itself when much of a source's data disappears at once
+    /// List holds, including those placed automatically after a large data loss at the source
     List {
         /// Deployment [default: all]
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
     },
-    /// Keep the snapshots and the point-in-time window up to an instant until the hold is released
+    /// Keep all snapshots and oplog up to a point in time until the hold is released
     Add {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// The last instant to keep: latest, -15m, 15:20, '2026-12-18 15:20', a snapshot, or an oplog position
+        /// The last point in time to keep: latest, -15m, 15:20, '2026-12-18 15:20', a snapshot, or an oplog position
         #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
         at: At,
         /// Reason, shown to other users
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Release a hold: what it kept expires by the schedule again
+    /// Release a hold, so that normal retention applies again
     Release {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// Number of the hold
+        /// Hold number
         number: u64,
         /// Skip the confirmation
         #[arg(long)]
         yes: bool,
     },
-    /// Name collections that are emptied on purpose, as by a nightly purge, and never count as a loss
+    /// Exclude collections that are emptied on purpose, such as by a nightly purge, from loss detection
     Expect {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// Patterns such as logs.events or 'logs.*'; they replace those given before
+        /// Patterns such as logs.events or 'logs.*'; they replace the previous patterns
         #[arg(required_unless_present = "none", conflicts_with = "none")]
         patterns: Vec<String>,
         /// Remove all patterns, so that every loss counts again
@@ -89,7 +89,7 @@ impl Hold {
                 let view: HoldsView = client.get(&place(&name)).await?;
                 let Some(hold) = view.holds.iter().find(|hold| hold.number == number) else {
                     let failure = Failure::new(Exit::NotFound, format!("{name} has no hold {number}"));
-                    return Err(failure.help(format!("`headwater hold list {name}` shows all")));
+                    return Err(failure.help(format!("`headwater hold list {name}` lists them")));
                 };
                 let about = format!(
                     "Hold {number} of {name} keeps {} and the {} h before {}. The retention policy may remove them afterwards.",
@@ -136,7 +136,7 @@ fn list(views: &[HoldsView]) -> String {
     let mut text = table(
         &["deployment", "hold", "up to", "snapshots", "why"],
         rows.collect(),
-        "No holds: snapshots and oplog expire by the schedule.",
+        "No holds: snapshots and oplog expire according to the schedule.",
     );
     for view in views.iter().filter(|view| !view.expected_purges.is_empty()) {
         text += &format!(

@@ -31,7 +31,7 @@ pub enum Key {
         /// Name for the key [default: k- and eight digits]
         name: Option<MasterKeyId>,
     },
-    /// Save what a recovery needs besides the store: master keys, and the address and credentials of the store
+    /// Export a recovery kit: the master keys, and the URI and credentials of the store
     Export(Export),
     /// List the encrypted deployments with their master keys
     List,

@@ -24,16 +24,16 @@ use crate::recovery_kit::{self, Kit};
   headwater key export --config /etc/headwater/daemon.yaml --to-dir /media/safe/kit
   headwater key export --store s3://backups/prod --master-key-file master.keys --to-dir kit --dry-run\n")]
 pub struct Export {
-    /// Folder to create
+    /// Directory to create
     #[arg(long, value_name = "DIR", value_parser = typed::path())]
     to_dir: PathBuf,
     /// Settings file of the daemon
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
-    /// Storage of the backups, if the daemon gets it by a flag
+    /// Backup store, if the daemon is started with --store
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// File with master keys, if the daemon gets it by a flag
+    /// File with master keys, if the daemon is started with --master-key-file
     #[arg(long, value_name = "FILE")]
     master_key_file: Option<String>,
     /// Test the keys and list the files, but write nothing
@@ -54,7 +54,7 @@ impl Export {
     pub async fn run(self, format: Format) -> Outcome {
         let folder = &self.to_dir;
         if folder.exists() {
-            let failure = Failure::new(Exit::Conflict, format!("{} exists already", folder.display()));
+            let failure = Failure::new(Exit::Conflict, format!("{} already exists", folder.display()));
             return Err(failure.help("choose another name: an older kit may have keys that this one lacks"));
         }
         let flags = [
@@ -93,8 +93,8 @@ impl Export {
 
 /// The deployments that a recovery with these settings finds. Fails if a key is missing.
 async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
-    let help = "give the settings of a daemon that has run: --config, or --store and --master-key-file";
-    let empty = || Failure::new(Exit::NotFound, format!("{} holds no backups", settings.store)).help(help);
+    let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
+    let empty = || Failure::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
     // Opening a directory as a store would create folders in it, which the daemon's user may not be able to use.
     if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(ownership::KEY).try_exists(), Ok(false)))
     {
@@ -113,7 +113,7 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
 }
 
 fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
-    std::fs::create_dir(folder).map_err(|e| file_fault("make the folder", folder, &e))?;
+    std::fs::create_dir(folder).map_err(|e| file_fault("create the directory", folder, &e))?;
     // The instructions are written last, so a kit that has them is complete.
     files
         .iter()
@@ -131,7 +131,7 @@ fn shown(exported: &Exported, folder: &Path) -> String {
     };
     format!(
         "{} {}: {}.\nThese settings and keys open the store, which has {opened}.\n\nNot in the kit:\n- {}\n\n\
-         Keep the kit in a safe, and export again after a new master key or new credentials of the store.",
+         Keep the kit in a safe place, and export again after changing the master key or the store's credentials.",
         if exported.done { "Wrote" } else { "Would write" },
         folder.display(),
         exported.files.join(", "),

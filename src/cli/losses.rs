@@ -130,11 +130,11 @@ pub fn lost_text(lost: &[Lost]) -> String {
         )
     };
     match lost {
-        [] => "Every instant that can be restored now stays restorable.".to_owned(),
+        [] => "Every point in time that can be restored now stays restorable.".to_owned(),
         lost => {
             let parts: Vec<String> = lost.iter().map(one).collect();
             format!(
-                "These instants can no longer be restored afterwards: {}.",
+                "These points in time can no longer be restored afterwards: {}.",
                 parts.join("; ")
             )
         }
@@ -167,8 +167,8 @@ pub fn of_resync(view: &DeploymentView) -> String {
         data => format!(" ({} in the newest snapshot)", bytes(data)),
     };
     format!(
-        "The whole source of {}{size} will be read again. Until that is done, nothing newer than now can be restored. What can \
-         be restored now stays restorable.",
+        "The whole source of {}{size} will be read again. Newer points in time cannot be restored until that \
+         finishes. Existing backups stay restorable.",
         view.name
     )
 }
@@ -209,7 +209,7 @@ mod tests {
             let ids: Vec<SnapshotId> = ids.iter().map(|id| SnapshotId::new(id).unwrap()).collect();
             lost_text(&lost(&timeline, &ids.iter().collect::<Vec<_>>()))
         };
-        assert!(lost(&["b", "c"]).starts_with("Every instant"));
+        assert!(lost(&["b", "c"]).starts_with("Every point in time"));
         assert!(lost(&["a"]).contains("from 1970-01-01T00:00:10Z (10,1) to before 1970-01-01T00:00:20Z (20,1)"));
         assert!(lost(&["old"]).contains("shop/rs0 at 1970-01-01T00:00:05Z (5,1)"));
         assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z (30,1)"));
@@ -226,7 +226,7 @@ mod tests {
         let (lost, about) = of_removal(&"shop".parse().unwrap(), &timeline);
         assert_eq!((lost.len(), lost[0].to), (1, Some(Position { t: 50, i: 1 })));
         assert!(
-            about.contains("It has 1 snapshot (1 B of data). These instants can no longer"),
+            about.contains("It has 1 snapshot (1 B of data). These points in time can no longer"),
             "{about}"
         );
     }

@@ -4,7 +4,7 @@
 use clap::{Arg, Command};
 
 /// Ends the help of every subcommand.
-const WHERE: &str = "Options of every command, such as --service and --output: `headwater explain connection`";
+const WHERE: &str = "Global options, such as --service and --output: `headwater explain connection`";
 
 /// Commands whose own help shows some of these options: an agent cannot run without them, and a daemon uses --ca-file to
 /// verify other daemons.

@@ -48,7 +48,7 @@ pub struct Quickstart {
     /// Name for the deployment
     #[arg(long, default_value = "default")]
     name: DeploymentName,
-    /// Folder for everything [default: ~/.local/share/headwater]
+    /// Directory for backups, state and keys [default: ~/.local/share/headwater]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Address and port to listen on [default: 127.0.0.1:7480]
@@ -345,7 +345,7 @@ impl ShownProgress {
         if self.problem != set.problem {
             lines.push(match &set.problem {
                 Some(problem) => format!("  {}  problem: {problem}", set.name),
-                None => format!("  {}  the problem is over", set.name),
+                None => format!("  {}  the problem is resolved", set.name),
             });
             self.problem.clone_from(&set.problem);
         }
@@ -377,7 +377,7 @@ mod tests {
         set.phase = Phase::Transferring;
         assert_eq!(
             display.new_lines(&set),
-            ["  shop/rs0  transferring", "  shop/rs0  the problem is over"]
+            ["  shop/rs0  transferring", "  shop/rs0  the problem is resolved"]
         );
     }
 

@@ -32,28 +32,28 @@ const WATCH: Duration = Duration::from_secs(12);
   headwater cluster recover --store s3://backups/prod --dir /var/lib/headwater --listen 10.0.0.1:7480
   headwater cluster recover --config /etc/headwater.yaml --yes --output json\n")]
 pub struct Recover {
-    /// Storage of the backups, as the lost daemons had it
+    /// Backup store that the lost daemons used
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// Empty folder for the first node of the new cluster
+    /// Empty directory for the first node of the new cluster
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Address and port at which that node will listen
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
-    /// Settings file, where stores of oplog and sync slices are named
+    /// Settings file; required if oplog or sync slices have separate stores
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
     /// File with the master key, if deployments are encrypted
     #[arg(long, value_name = "FILE")]
     master_key_file: Option<PathBuf>,
-    /// Show what would come back and what is missing or damaged, and change nothing; a key that can only read is enough
+    /// Show what would be recovered and what is missing or damaged; read-only access is sufficient
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Continue although another process writes to the store; it will be locked out
+    /// Continue even if another process writes to the store; it will be locked out
     #[arg(long)]
     force: bool,
 }
@@ -102,7 +102,7 @@ impl Recover {
         recovery.check().await?;
         let plan = recovery.plan().map_err(|nothing| {
             let failure = Failure::new(Exit::NotFound, nothing.to_string());
-            failure.help("give the same --store, and the same settings file, as the lost daemons had")
+            failure.help("pass the same --store and settings file that the lost daemons used")
         })?;
         let format = global.output;
         if self.dry_run {

@@ -24,22 +24,22 @@ pub enum Restores {
     List,
     /// Show one restore
     Show {
-        /// Number of the restore
+        /// Restore number
         id: u64,
     },
     /// Follow a restore until it ends; the exit code is that of the restore
     Wait {
-        /// Number of the restore
+        /// Restore number
         id: u64,
     },
     /// Continue a failed restore where it stopped, and follow it
     Resume {
-        /// Number of the restore
+        /// Restore number
         id: u64,
     },
     /// Cancel a running restore; what it wrote stays at the target
     Cancel {
-        /// Number of the restore
+        /// Restore number
         id: u64,
     },
 }

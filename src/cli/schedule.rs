@@ -31,7 +31,7 @@ pub enum Schedule {
         #[arg(add = complete::deployments())]
         name: Option<DeploymentName>,
     },
-    /// Change the schedule; snapshots that exist keep their expiry dates
+    /// Change the schedule; existing snapshots keep their expiry dates
     #[command(before_help = "Examples:
   headwater schedule set shop --interval 1h --dry-run
   headwater schedule set shop --interval 1d --at '02:00 Europe/Berlin'
@@ -42,7 +42,7 @@ pub enum Schedule {
         name: DeploymentName,
         #[command(flatten)]
         change: Change,
-        /// Show the next snapshots and what would expire, and change nothing
+        /// Show the next snapshots and what would expire, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
@@ -56,26 +56,26 @@ pub struct Change {
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     interval: Option<u64>,
     /// Time of day that snapshots are aligned to, optionally with its time zone: 02:00, '02:00 Europe/Berlin', '02:00
-    /// +01:00'. With the name of a zone they keep their local time when the clocks change
+    /// +01:00'. A named zone follows daylight saving time
     #[arg(long = "reference-time", visible_alias = "at", alias = "reference")]
     #[arg(value_name = "HH:MM [ZONE]", value_parser = reference)]
     reference: Option<Reference>,
     /// Time zone of --reference-time: a name such as Europe/Berlin, UTC, or an offset such as +01:00
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     zone: Option<String>,
-    /// Days that every snapshot is kept
+    /// Days to keep every snapshot
     #[arg(long, visible_alias = "keep-all", value_name = "DAYS", value_parser = days)]
     base: Option<u32>,
-    /// Days that the first snapshot of a day is kept; 0 switches this off
+    /// Days to keep the first snapshot of each day; 0 disables this tier
     #[arg(long, value_name = "DAYS", value_parser = days)]
     daily: Option<u32>,
-    /// Weeks that the first snapshot of a week is kept
+    /// Weeks to keep the first snapshot of each week
     #[arg(long, value_name = "WEEKS", value_parser = weeks)]
     weekly: Option<u32>,
-    /// Months that the first snapshot of a month is kept
+    /// Months to keep the first snapshot of each month
     #[arg(long, value_name = "MONTHS", value_parser = months)]
     monthly: Option<u32>,
-    /// Point-in-time window: hours back in which every point in time can be restored
+    /// Point-in-time window: how many hours back any point in time can be restored
     #[arg(long, value_name = "HOURS", value_parser = hours)]
     window: Option<u32>,
     /// Stop the balancer of a sharded cluster while a snapshot is taken
@@ -110,7 +110,7 @@ fn reference(text: &str) -> Result<Reference, String> {
     let zone = parts.next().map(str::to_owned);
     if let Some(more) = parts.next() {
         return Err(format!(
-            "{more:?} is too much: write a time and a time zone, such as '02:00 Europe/Berlin'"
+            "{more:?} is unexpected: write a time and a time zone, such as '02:00 Europe/Berlin'"
         ));
     }
     let time = match time.find(':') {
@@ -132,7 +132,7 @@ impl Change {
                 Exit::Usage,
                 "there are two time zones: one in the reference time, and one in --zone",
             );
-            return Err(failure.help("give one of them"));
+            return Err(failure.help("specify only one"));
         }
         Ok(ScheduleChange {
             interval_seconds: self.interval,
@@ -207,7 +207,7 @@ fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {
         .filter(goes)
         .map(|view| view.id.as_str())
         .collect();
-    let mut lines = vec!["Snapshots that exist keep their expiry dates.".to_owned()];
+    let mut lines = vec!["Existing snapshots keep their expiry dates.".to_owned()];
     if !going.is_empty() {
         lines.push(format!(
             "These are kept for the point-in-time window only, and would expire now: {}.",

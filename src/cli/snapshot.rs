@@ -39,7 +39,7 @@ pub enum Snapshot {
         /// Wait until the snapshot is complete, and fail unless it has every write that the source had confirmed
         #[arg(long)]
         wait: bool,
-        /// How long the snapshot stays [default: as long as the schedule says]
+        /// How long to keep the snapshot [default: the schedule's retention]
         #[arg(long, value_name = "TIME", value_parser = expiry)]
         expires: Option<u64>,
         /// Keep the snapshot until it is released or deleted
@@ -60,11 +60,11 @@ pub enum Snapshot {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments_or_snapshots())]
         name: Option<DeploymentName>,
-        /// Id of the snapshot, or the last part of it
+        /// Snapshot id, or a unique suffix of it
         #[arg(add = complete::snapshots())]
         id: SnapshotId,
     },
-    /// Keep a snapshot until it is released, whatever its expiry date
+    /// Keep a snapshot until it is released, regardless of its expiry date
     #[command(
         before_help = "Examples:\n  headwater snapshot keep shop ID\n",
         allow_missing_positional = true
@@ -73,7 +73,7 @@ pub enum Snapshot {
         /// Deployment [default: the only one]
         #[arg(add = complete::deployments_or_snapshots())]
         name: Option<DeploymentName>,
-        /// Id of the snapshot, or the last part of it
+        /// Snapshot id, or a unique suffix of it
         #[arg(add = complete::snapshots())]
         id: SnapshotId,
     },
@@ -85,14 +85,14 @@ pub enum Snapshot {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
-        /// Id of the snapshot, or the last part of it
+        /// Snapshot id, or a unique suffix of it
         #[arg(add = complete::snapshots())]
         id: SnapshotId,
-        /// How long the snapshot stays from now on [default: until the date it has]
+        /// How long to keep the snapshot from now [default: until its current expiry date]
         #[arg(long, value_name = "TIME", value_parser = expiry)]
         expires: Option<u64>,
     },
-    /// Delete a snapshot, or the old ones
+    /// Delete one snapshot, or all that are older than a given age
     Delete(Delete),
 }
 

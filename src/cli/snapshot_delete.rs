@@ -24,16 +24,16 @@ pub struct Delete {
     /// Deployment
     #[arg(add = complete::deployments())]
     name: DeploymentName,
-    /// Id of the snapshot, or the last part of it
+    /// Snapshot id, or a unique suffix of it
     #[arg(required_unless_present = "older_than", conflicts_with = "older_than", add = complete::snapshots())]
     id: Option<SnapshotId>,
-    /// All snapshots whose point in time is longer ago than this, except kept and held ones and the newest
+    /// Delete all snapshots older than this, except kept and held ones and the newest
     #[arg(long, value_name = "TIME", value_parser = expiry)]
     older_than: Option<u64>,
     /// Delete it even if it is the last restorable point of the deployment
     #[arg(long, conflicts_with = "older_than")]
     force: bool,
-    /// Show what would be deleted and what could no longer be restored, and change nothing
+    /// Show what would be deleted and what could no longer be restored, without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation

@@ -64,7 +64,7 @@ fn only<'a>(
                 Exit::Usage,
                 format!("several snapshots end in {wanted}: {}", ids.join(", ")),
             );
-            Err(failure.help("write the whole id"))
+            Err(failure.help("use the full id"))
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::restore_point;
     before_help = "Examples:\n  headwater status\n  headwater status --output json | jq '.deployments[].state'\n  headwater status --check --unacknowledged\n"
 )]
 pub struct Status {
-    /// End with 11 while an alert is open, for cron jobs and monitoring
+    /// Exit with code 11 while an alert is open, for cron jobs and monitoring
     #[arg(long)]
     check: bool,
     /// With --check: ignore acknowledged alerts

@@ -28,11 +28,11 @@ use crate::{confirm, logging};
   headwater store history --store s3://backups/prod
   headwater store move --config /etc/headwater.yaml --to-oplog mongodb://store1,store2,store3/oplog\n")]
 pub enum Store {
-    /// Copy everything to another storage, while the backups go on
+    /// Move all backups to another store; backups continue during the copy
     Move(Box<MoveStore>),
-    /// List the catalogs that a versioned bucket has had, to find a time for asOf
+    /// List the catalog versions in a versioned bucket, to find a time for asOf
     History(past::History),
-    /// Copy a versioned bucket as it was at a time into an empty storage
+    /// Copy an earlier state of a versioned bucket to an empty store
     Copy(Box<past::CopyStore>),
 }
 
@@ -60,22 +60,22 @@ impl Store {
   headwater store move --store file:/srv/backups --to s3://backups/prod
   headwater store move --config /etc/headwater.yaml --to-oplog mongodb://store1,store2,store3/oplog\n")]
 pub struct MoveStore {
-    /// Present storage, as the daemons have it
+    /// Store that the daemons currently use
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// Settings file of the daemons, where their stores are named
+    /// Settings file with the daemons' current stores
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
-    /// New storage [default: the present one]
+    /// New store [default: the current one]
     #[arg(long, value_name = "URI")]
     to: Option<StoreUri>,
-    /// New storage of oplog slices [default: that of --to, else the present one]
+    /// New store for oplog slices [default: same as --to, else the current one]
     #[arg(long, value_name = "URI")]
     to_oplog: Option<StoreUri>,
-    /// New storage of sync slices [default: that of --to, else the present one]
+    /// New store for sync slices [default: same as --to, else the current one]
     #[arg(long, value_name = "URI")]
     to_sync: Option<StoreUri>,
-    /// Show what would be copied, and change nothing
+    /// Show what would be copied, without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation

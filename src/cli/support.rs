@@ -26,7 +26,11 @@ const SECTIONS: [(&str, &str, &str); 6] = [
         "states, alerts, versions of agents and sources",
     ),
     ("cluster", "/api/v1/cluster", "nodes with addresses and versions"),
-    ("deployments", "/api/v1/deployments", "sources without their logins"),
+    (
+        "deployments",
+        "/api/v1/deployments",
+        "sources without their credentials",
+    ),
     ("restores", "/api/v1/restores", "recent restores with their collections"),
     ("doctor", "/api/v1/doctor", "results of `headwater doctor`"),
     (
@@ -53,10 +57,10 @@ pub struct Bundle {
     /// File to create
     #[arg(long, value_name = "FILE", default_value = "headwater-support.json", value_parser = typed::path())]
     to_file: PathBuf,
-    /// Add the end of this log, such as that of an agent; may be repeated
+    /// Include the tail of this log file, such as an agent's; may be repeated
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     log_file: Vec<PathBuf>,
-    /// Add these settings, and their test on this machine
+    /// Include this settings file and the result of checking it on this machine
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     config: Option<PathBuf>,
     /// Print the whole bundle, and write no file
@@ -79,7 +83,7 @@ impl Bundle {
     pub async fn run(self, global: Global) -> Outcome {
         let file = &self.to_file;
         if !self.dry_run && file.exists() {
-            let failure = Failure::new(Exit::Conflict, format!("{} exists already", file.display()));
+            let failure = Failure::new(Exit::Conflict, format!("{} already exists", file.display()));
             return Err(failure.help("choose another name with --to-file, or remove it"));
         }
         let sections = self.collect(&global).await?;

@@ -25,17 +25,17 @@ pub const PATH: &str = "/api/v1/trash";
   headwater trash restore 3 --as shop-before
   headwater trash purge 3 --cluster-key /var/lib/headwater/cluster.key\n")]
 pub enum Trash {
-    /// List the deletions that can be taken back
+    /// List the deletions that can be reverted
     List,
-    /// Take a deletion back; of several, start with the newest
+    /// Revert a deletion; to revert several, start with the newest
     Restore {
         /// Id of the entry
         id: u64,
-        /// Another name for a deployment, if a new one has its name
+        /// New name for the deployment, if its old name is in use
         #[arg(long = "as", value_name = "NAME")]
         name: Option<DeploymentName>,
     },
-    /// Make a deletion final at once, for a full disk or a legal erasure
+    /// Delete permanently now, to free disk space or to meet an erasure request
     Purge {
         /// Id of the entry
         id: u64,
@@ -64,10 +64,10 @@ impl Trash {
                 let entry = read(client).await?.entries.into_iter().find(|entry| entry.id == id);
                 let entry = entry.ok_or_else(|| {
                     Failure::new(Exit::NotFound, format!("there is no trash entry {id}"))
-                        .help("`headwater trash list` shows all")
+                        .help("`headwater trash list` lists them")
                 })?;
                 let about = format!(
-                    "{}: {}. After the purge that cannot be taken back.",
+                    "{}: {}. After the purge that cannot be reverted.",
                     entry.deployment, entry.what
                 );
                 confirm::typed(&about, entry.deployment.as_str(), yes)?;
@@ -108,7 +108,7 @@ fn restored(entry: &TrashEntryView) -> String {
             "{name} is back and can be restored. Its backup is stopped, and its snapshots stay for a day at least.\n\
              next: headwater deployment restart {name}"
         ),
-        _ => format!("Taken back for {name}: {}.", entry.what),
+        _ => format!("Reverted for {name}: {}.", entry.what),
     }
 }
 
@@ -131,10 +131,12 @@ fn list(view: &TrashView) -> String {
     let header = ["id", "deployment", "what", "by", "at", "kept until"];
     let entries = table(&header, view.entries.iter().map(row).collect(), "The trash is empty.");
     let delay = match (view.delay_seconds, view.next_delay_seconds) {
-        (None | Some(0), _) => "Deletions are final at once: set store.deletionDelay to let them wait.".to_owned(),
-        (Some(now), None) => format!("Deletions wait for {}.", readable::seconds(now)),
+        (None | Some(0), _) => {
+            "Deletions are immediately permanent: set store.deletionDelay to keep them in the trash.".to_owned()
+        }
+        (Some(now), None) => format!("Deletions stay in the trash for {}.", readable::seconds(now)),
         (Some(now), Some(next)) => format!(
-            "Deletions wait for {}; that will fall to {}.",
+            "Deletions stay in the trash for {}; that will drop to {}.",
             readable::seconds(now),
             readable::seconds(next)
         ),

@@ -18,12 +18,12 @@ const FILE_MAX_BYTES: u64 = 64 << 10;
 /// The connection string of a source.
 #[derive(Clone, Debug, Args)]
 pub struct Source {
-    /// Connection string of the source. A password in it can be read by other users of the machine; leave it out to be asked
-    /// for it, or use --uri-file
+    /// Connection string of the source. Other local users can see a password here; omit it to be prompted, or use
+    /// --uri-file
     #[arg(long, env = "HEADWATER_SOURCE_URI", hide_env_values = true, value_parser = typed::text)]
     #[arg(required_unless_present = "uri_file")]
     uri: Option<String>,
-    /// File that holds the connection string; - for standard input
+    /// Read --uri from this file; - for standard input
     #[arg(long, value_name = "FILE")]
     uri_file: Option<PathBuf>,
 }
@@ -89,7 +89,8 @@ impl Names {
             "the connection string has the user {user} and no password, and there is no terminal to ask for it"
         );
         Failure::new(Exit::Usage, message).help(format!(
-            "give the whole connection string in the variable {}, in a file with {} FILE, or on standard input with {} -",
+            "pass the whole connection string in the variable {}, in a file with {} FILE, or on standard input with \
+             {} -",
             self.variable, self.file_flag, self.file_flag
         ))
     }
@@ -103,7 +104,7 @@ pub fn from_file(path: &Path) -> Outcome<String> {
         true => Ok(uri.to_owned()),
         // The error does not quote the file, which may hold a secret.
         false => {
-            let message = format!("{} does not hold a connection string", path.display());
+            let message = format!("{} does not contain a connection string", path.display());
             Err(Failure::new(Exit::Usage, message).help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
         }
     }
@@ -144,7 +145,7 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
     }
     match targets.is_empty() {
         true => {
-            let message = format!("{} does not hold connection strings", path.display());
+            let message = format!("{} does not contain connection strings", path.display());
             Err(Failure::new(Exit::Usage, message).help(HELP))
         }
         false => Ok(targets),

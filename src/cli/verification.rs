@@ -18,17 +18,17 @@ pub struct Tested {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
-    /// Point in time, as `restore --at` takes it [default: one at random]
+    /// Point in time, as for `headwater restore` [default: random]
     #[arg(long, allow_hyphen_values = true, add = complete::instants())]
     at: Option<String>,
-    /// Do not wait until it is done; `verify status` shows its progress
+    /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]
     no_wait: bool,
 }
 
 /// Former spelling of `verify restore`.
 #[derive(Debug, Subcommand)]
-#[command(before_help = "Examples, as they are written now:\n  headwater verify restore shop\n")]
+#[command(before_help = "Examples with the current command names:\n  headwater verify restore shop\n")]
 pub enum RestoreVerification {
     /// Test that a point in time can be restored: it is built in two ways, which must agree. Nothing is written to a server
     #[command(before_help = "Examples:\n  headwater proof run shop\n  headwater proof run shop --at latest\n")]

@@ -12,16 +12,16 @@ use crate::output::Format;
 /// Verify that backups are intact and can be restored.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater verify data shop               everything that snapshots refer to is there
-  headwater verify data shop --full        every byte of it is as it was written
-  headwater verify restore shop            a point in time can be restored
-  headwater verify source shop             the backup has what the source has
+  headwater verify data shop               check that no stored object is missing
+  headwater verify data shop --full        also verify every checksum
+  headwater verify restore shop            test a restore
+  headwater verify source shop             compare the backup with the source
   headwater verify status shop\n")]
 pub enum Verify {
-    /// Verify the stored data: that everything is there, or with --full every byte
+    /// Check that all stored objects exist; with --full, verify every byte
     #[command(before_help = "Examples:
-  headwater verify data shop               everything that snapshots refer to is there
-  headwater verify data shop --full        every byte of it is as it was written
+  headwater verify data shop               check that no stored object is missing
+  headwater verify data shop --full        also verify every checksum
   headwater verify data shop --full --snapshot ID
   headwater verify data shop/sh0           only one member of a sharded cluster\n")]
     Data(Stored),
@@ -31,13 +31,14 @@ pub enum Verify {
   headwater verify restore shop --at -15m
   headwater verify restore shop/sh0\n")]
     Restore(Tested),
-    /// Compare the backup with its source, and repair the backup: all definitions, and a part of the documents or, with --full, all
+    /// Compare the backup with its source and repair the backup. Covers all definitions and a subset of the documents,
+    /// or all with --full
     #[command(before_help = "Examples:
   headwater verify source shop
   headwater verify source shop --full
   headwater verify source shop --full --dry-run\n")]
     Source(Compared),
-    /// Show the last verifications, what is verified automatically, and known damage
+    /// Show recent verifications, their schedule, and known damage
     #[command(before_help = "Examples:\n  headwater verify status shop\n")]
     Status(Past),
 }

@@ -28,7 +28,7 @@ pub fn diagnose(subject: &str, settings: &Settings, now_s: i64) -> Vec<Diagnosis
     let judged = |file: &Path, validity: Option<(i64, i64)>| {
         let found = |text: &str| found(&format!("{} {text}", file.display()));
         match validity {
-            None => found("has no readable certificate").failed("put certificates in PEM there"),
+            None => found("has no readable certificate").failed("use a file with PEM certificates"),
             Some((from, _)) if now_s < from => found("is not valid yet").failed("check the clock of this machine"),
             Some((_, to)) if to < now_s => found("has expired").failed("renew the certificate"),
             Some((_, to)) => match (to - now_s) / DAY_S {

@@ -22,9 +22,8 @@ pub async fn of_master_keys(
     if let Some(source) = &settings.master_keys {
         all.push(match master_keys::current(source, host).await {
             Ok(id) => found(format!("the current master key is {id}")),
-            Err(fault) => {
-                found(fault.to_string()).failed("correct the section `encryption` of the settings, or what it names")
-            }
+            Err(fault) => found(fault.to_string())
+                .failed("correct the section `encryption` of the settings, or the file or command that it refers to"),
         });
     }
     let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
@@ -48,7 +47,7 @@ pub fn of_files(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
     if (settings.cluster_key.is_some() || !settings.join.is_empty() || cluster.exists())
         && let Err(failure) = keys::read(&cluster)
     {
-        all.push(found(failure.message).failed("copy cluster.key from the folder of another daemon"));
+        all.push(found(failure.message).failed("copy cluster.key from the directory of another daemon"));
     }
     let mut files = vec![cluster, keys::admin_file(dir), keys::agent_file(dir)];
     files.extend(settings.tls.as_ref().map(|tls| tls.key.clone()));

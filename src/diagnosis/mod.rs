@@ -119,7 +119,7 @@ fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
         || to.email.is_some()
     {
         true => found("a channel is set; `headwater alerts test` sends a message to it"),
-        false => found("no channel is set, so alerts reach no person")
+        false => found("no channel is set, so nobody is notified of alerts")
             .warning("set one in the section `alerts`, unless Prometheus watches this daemon"),
     }
 }

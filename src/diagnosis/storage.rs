@@ -54,7 +54,7 @@ pub fn without_conditions(subject: &str, uri: &StoreUri) -> Diagnosis {
         subject,
         format!("{uri}: it does not honour conditional writes"),
     )
-    .warning("run a single daemon on it, since two could replace each other's oplog")
+    .warning("run a single daemon on it, since two could overwrite each other's oplog")
 }
 
 /// Tests whether this user can write to a folder, or create it.
@@ -66,7 +66,7 @@ pub fn of_folder(subject: &str, folder: &Path, host: &Host) -> Diagnosis {
     match written {
         Ok(()) => Diagnosis::new("store", subject, format!("this user can {action} {folder}")),
         Err(error) => Diagnosis::new("store", subject, format!("this user cannot {action} {folder}: {error}"))
-            .failed("make the daemon's user the owner of this folder, and run this command as that user"),
+            .failed("make the daemon's user the owner of this directory, and run this command as that user"),
     }
 }
 
@@ -75,7 +75,7 @@ async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result
     let found = |text: String| Diagnosis::new("store", subject, format!("{uri}: {text}"));
     let help = match uri {
         StoreUri::File(_) => "check that it is mounted, has space, and belongs to the daemon's user",
-        _ => "check its address and credentials, and the rights to write, read, list and delete",
+        _ => "check its address and credentials, and the permissions to write, read, list and delete",
     };
     match timeout(Duration::from_secs(DOCTOR_STORE_S), test).await {
         Ok(Ok(())) => found(format!(
@@ -115,7 +115,9 @@ pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
         );
         let found = Diagnosis::new("space", subject, text);
         match free < total / 100 * settings.alert_free_space_percent {
-            true => found.warning("add space, or keep less: `headwater schedule set`, then `headwater groom run`"),
+            true => {
+                found.warning("add space, or reduce retention: `headwater schedule set`, then `headwater groom run`")
+            }
             false => found,
         }
     });

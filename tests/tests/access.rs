@@ -97,7 +97,7 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
 
     // An agent's key gives no access to the API of users.
     for arguments in [&["status"][..], &["deployment", "list"], &["access", "list"]] {
-        refused(&headwater, &agent, arguments, "lacks the right to").await?;
+        refused(&headwater, &agent, arguments, "is not allowed to").await?;
     }
     // A viewer cannot change or restore anything.
     done(&headwater, &viewer, &["status"]).await?;
@@ -105,22 +105,28 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
         &headwater,
         &viewer,
         &["snapshot", "take", "default"],
-        "right to change backups: its role is viewer",
+        "not allowed to change backups: its role is viewer",
     )
     .await?;
     let by_viewer = restore(&to("viewer"));
     let by_viewer: Vec<&str> = by_viewer.iter().map(String::as_str).collect();
-    refused(&headwater, &viewer, &by_viewer, "right to restore: its role is viewer").await?;
+    refused(
+        &headwater,
+        &viewer,
+        &by_viewer,
+        "not allowed to restore: its role is viewer",
+    )
+    .await?;
     // An operator can neither restore nor create keys.
     done(&headwater, &operator, &["snapshot", "take", "default"]).await?;
     refused(
         &headwater,
         &operator,
         &by_viewer,
-        "right to restore: its role is operator",
+        "not allowed to restore: its role is operator",
     )
     .await?;
-    refused(&headwater, &operator, &["access", "list"], "right to administer").await?;
+    refused(&headwater, &operator, &["access", "list"], "not allowed to administer").await?;
     // A restorer can restore deployments that the key is for.
     let by_restorer = restore(&to("restorer"));
     let by_restorer: Vec<&str> = by_restorer.iter().map(String::as_str).collect();
@@ -131,7 +137,7 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
         &headwater,
         &restorer,
         &["deployment", "stop", "default"],
-        "right to change backups",
+        "not allowed to change backups",
     )
     .await?;
     refused(
@@ -200,7 +206,7 @@ async fn a_key_opens_what_is_its_and_a_restore_is_a_right_of_its_own() -> Result
 
     // Revoked and unknown keys are refused.
     headwater.json(&["access", "revoke", "viewer"]).await?;
-    refused(&headwater, &viewer, &["status"], "not known here").await?;
+    refused(&headwater, &viewer, &["status"], "unknown or revoked").await?;
     let list = headwater.json(&["access", "list"]).await?;
     ensure!(!list.to_string().contains("\"viewer\""), "{list}");
     let secret = std::fs::read_to_string(&restorer)?;
@@ -260,7 +266,13 @@ async fn three_daemons_an_agent_and_its_source_talk_by_tls_only() -> Result<()> 
     let restorer = key(headwater, "restorer", &["--role", "restorer"]).await?;
     let to = env.new_folder("out")?.join("dump").display().to_string();
     let restore = ["restore", "default", "--at", "latest", "--yes", "--to-dir", &to];
-    refused(headwater, &viewer, &restore, "right to restore: its role is viewer").await?;
+    refused(
+        headwater,
+        &viewer,
+        &restore,
+        "not allowed to restore: its role is viewer",
+    )
+    .await?;
     done(headwater, &restorer, &restore).await?;
     ensure!(Path::new(&to).join("shop/items.bson").is_file());
 
@@ -270,7 +282,11 @@ async fn three_daemons_an_agent_and_its_source_talk_by_tls_only() -> Result<()> 
         let mut command = headwater.command(["status"]);
         command.env("HEADWATER_SERVICE", plain);
         let ended = Headwater::end(command).await?;
-        ensure!(ended.code != 0 && ended.stderr.contains("TLS only"), "{}", ended.stderr);
+        ensure!(
+            ended.code != 0 && ended.stderr.contains("requires TLS"),
+            "{}",
+            ended.stderr
+        );
         let mut command = headwater.command(["status"]);
         command.env("HEADWATER_SERVICE", url).env_remove("HEADWATER_CA_FILE");
         let ended = Headwater::end(command).await?;

@@ -337,8 +337,8 @@ async fn comes_back(spec: ReplicaSetSpec) -> Result<()> {
     let mut wrong_role = targets(&new);
     wrong_role[1] = format!("cfg={}", target.uri());
     for (targets, reason) in [
-        (one_missing, "no target is named for sh1"),
-        (not_fresh, "shard sh1 of a cluster already"),
+        (one_missing, "no target is specified for sh1"),
+        (not_fresh, "already shard sh1 of a cluster"),
         (twice, "cannot be one replica set"),
         (wrong_role, "not started with --configsvr"),
     ] {

@@ -25,7 +25,8 @@ async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() 
 
     let findings = repair(&env, &headwater, &source, WorkloadSpec::seeded(3)).await?;
     for expected in [
-        "compared.orders: the document with _id 0 has other contents at the source, and 29 more differ; repaired at",
+        "compared.orders: the document with _id 0 has different contents at the source, and 29 more differ; repaired \
+         at",
         "compared.added: the document with _id 1 is missing in the backup",
         "compared.log: the index size_1 is missing in the backup",
         "compared.system.views: the view with _id",

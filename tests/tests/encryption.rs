@@ -143,7 +143,10 @@ async fn a_thief_sees_nothing_and_without_its_key_a_deployment_stays_shut_while_
     // First the key has other bytes under the same name, then it is missing. The encrypted deployment stops, the other one
     // continues.
     let other = headwater.run(["key", "new", "first"]).await?.stdout;
-    for (content, due) in [(other, "not the one of that name"), (String::new(), "holds no key")] {
+    for (content, due) in [
+        (other, "differs from the key of the same name"),
+        (String::new(), "contains no key"),
+    ] {
         std::fs::write(&keys, content)?;
         restart(&mut headwater).await?;
         let is_reported = |status: &Value| {

@@ -160,7 +160,7 @@ async fn names_counts_and_accounts_are_those_of_the_instant() -> Result<()> {
         "{listed}"
     );
     let last = rescued.stdout.trim().lines().last().unwrap_or_default().to_owned();
-    for part in ["1000 documents", "shop.young", &at, " s; the target refused nothing"] {
+    for part in ["1000 documents", "shop.young", &at, " s; the target rejected nothing"] {
         ensure!(last.contains(part), "{last}");
     }
     Ok(())

@@ -49,7 +49,11 @@ async fn a_time_that_cannot_be_restored_is_answered_in_times() -> Result<()> {
         ensure!(ended.code == 8, "{}", ended.stderr);
         ensure!(!ended.stderr.contains("4294967295"), "{}", ended.stderr);
         ensure!(ended.stderr.contains(time), "{}", ended.stderr);
-        ensure!(ended.stderr.contains("restorable instant is 20"), "{}", ended.stderr);
+        ensure!(
+            ended.stderr.contains("restorable point in time is 20"),
+            "{}",
+            ended.stderr
+        );
     }
     Ok(())
 }

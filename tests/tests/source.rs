@@ -92,7 +92,7 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     refused(
         &headwater,
         &uri(&source, "backup:guessed", &name),
-        "does not accept the login",
+        "authentication to the source failed",
     )
     .await?;
     // This is the command that people try first.
@@ -191,7 +191,7 @@ async fn writes_that_no_majority_confirms_are_reported_and_backed_up_later() -> 
         let set = set_of(status)?;
         let is_reported = set["problem"]
             .as_str()?
-            .contains("no majority of the source's members confirms");
+            .contains("no majority of the source's members has acknowledged");
         (is_reported && set["lag_seconds"].as_u64()? > 0).then_some(())
     };
     headwater

@@ -91,7 +91,7 @@ impl Owned {
         } else {
             Some(true)
         };
-        let message = "the head still applies the documents fetched before: send these again in a moment";
+        let message = "the head is still applying the previous batch of documents: retry in a moment";
         match is_taken {
             Some(true) => Ok(Accepted {}),
             _ => Err(Refusal::new(RefusalKind::Unavailable, message)),

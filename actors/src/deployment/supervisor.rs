@@ -190,7 +190,7 @@ impl Sets {
             self.end_if_owner(&id, epoch, &error.to_string()).await;
         }
         if let Err(error) = opened.map_err(Fault::from).and_then(|opened| Ok(opened?)) {
-            let text = format!("the replica set {id} cannot be opened; trying again: {error}");
+            let text = format!("cannot open replica set {id}; trying again: {error}");
             self.failures.insert(id, (Instant::now(), text));
         }
     }
@@ -209,7 +209,7 @@ impl Sets {
             .get(id)
             .is_some_and(|record| record.epoch == epoch && member.owns(record))
         {
-            let text = format!("this node owns {id} at epoch {epoch}, but the store says otherwise: {why}");
+            let text = format!("this node owns {id} at epoch {epoch}, but the store disagrees: {why}");
             member.ctx.host.exit.exit(ExitReason::Fenced(text));
         }
     }

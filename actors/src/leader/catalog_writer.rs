@@ -46,7 +46,7 @@ impl Work for Writing {
             Ok(()) => NextStep::After(CHECK_EVERY),
             Err(error) => NextStep::Retry(
                 CHECK_EVERY,
-                format!("the catalog in the store cannot be written; trying again: {error}"),
+                format!("cannot write the catalog to the store; trying again: {error}"),
             ),
         })
     }

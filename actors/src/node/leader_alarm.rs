@@ -71,8 +71,9 @@ impl Work for Watching {
             );
         } else if self.led.elapsed().as_secs() >= ctx.tuning.thresholds.node_down_s {
             let text = format!(
-                "the cluster: node {} finds no leader, so backups are at risk and other alerts may not be sent: start the \
-                 other daemons, or check the network between them. If most are lost for good, run `headwater cluster recover`",
+                "the cluster: node {} cannot find a leader, so backups are at risk and other alerts may not be sent: \
+                 start the other daemons, or check the network between them. If most are permanently lost, run \
+                 `headwater cluster recover`",
                 ctx.node
             );
             let (kind, begun_ms) = (id.clone(), ctx.now_ms() - self.led.elapsed().as_millis() as i64);

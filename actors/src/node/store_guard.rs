@@ -70,8 +70,7 @@ impl Actor for StoreGuard {
             if let Some((span, StoreTrouble::NotDurable(error))) = guard.node.store_health.trouble()
                 && span >= ENDS_AFTER
             {
-                let text =
-                    format!("an fsync of the store failed ({error}); check its disk, and start this daemon again");
+                let text = format!("an fsync of the store failed ({error}); check its disk, and restart this daemon");
                 guard.node.host.exit.exit(ExitReason::Storage(text));
             }
         });
@@ -128,8 +127,8 @@ impl Claims {
                 _ if self.status.is_emptied() => {}
                 _ => {
                     tracing::error!(
-                        "the store no longer records that it belongs to this cluster: check that it is mounted, and that no \
-                         other program deletes objects there. A daemon that is started now refuses it"
+                        "the store no longer records that it belongs to this cluster: check that it is mounted, and \
+                         that no other program deletes objects there. A daemon that is started now rejects it"
                     );
                     emptied.send_replace(Some(Instant::now()));
                 }
@@ -172,7 +171,7 @@ impl Work for Claims {
             Ok(()) => NextStep::After(CHECK_EVERY),
             Err(error) => NextStep::Retry(
                 CHECK_EVERY,
-                format!("the claim in the store cannot be checked: {error}"),
+                format!("cannot check which cluster owns the store: {error}"),
             ),
         })
     }

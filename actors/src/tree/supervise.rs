@@ -91,7 +91,7 @@ async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::G
             Verdict::Leave => return place.enter(ActorState::Fenced),
             Verdict::EndProcess => {
                 let text = format!(
-                    "the actor \"{}\" keeps failing, so another daemon shall take over: {fault}",
+                    "the actor \"{}\" keeps failing, so this daemon exits for another to take over: {fault}",
                     A::NAME
                 );
                 return place.host.exit.exit(ExitReason::Defect(text));

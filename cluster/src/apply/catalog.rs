@@ -41,7 +41,7 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
         return begin(state, *recoveries, *last_epoch, *last_restore);
     }
     if !state.recovering {
-        let message = "no recovery is running: only a new cluster can be recovered into";
+        let message = "no recovery is running: a recovery requires a new cluster";
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     insert(state, piece.clone());
@@ -104,7 +104,7 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
 
 fn begin(state: &mut State, recoveries: u64, last_epoch: Epoch, last_restore: u64) -> Answer {
     if !(state.deployments.is_empty() && state.replica_sets.is_empty() && state.retired.is_empty()) {
-        let message = "this cluster has backups already: recover into a new cluster";
+        let message = "this cluster already has backups: recover into a new cluster";
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     state.recovering = true;

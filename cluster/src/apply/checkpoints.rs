@@ -34,7 +34,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         if open == id {
             return Ok(Response::Done);
         }
-        let message = format!("checkpoint {open} of {name} is being taken already; wait for it");
+        let message = format!("checkpoint {open} of {name} is already in progress; wait for it");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     let taken = state.checkpoints.get(name).is_some_and(|all| all.all.contains_key(id));

@@ -45,7 +45,7 @@ pub(crate) fn add(
         }
         Some(known) if known.key.is_some() != key.is_some() => {
             let message = format!(
-                "{name} exists already, {}; that is decided when a deployment is added: remove it first",
+                "{name} already exists, {}; encryption cannot be changed later: remove the deployment first",
                 if known.key.is_some() {
                     "encrypted"
                 } else {
@@ -56,8 +56,8 @@ pub(crate) fn add(
         }
         Some(_) => {
             let message = format!(
-                "{name} exists already with another source or interval: `headwater deployment update` changes the source, \
-                 `headwater schedule set` the interval"
+                "{name} already exists with another source or interval: `headwater deployment update` changes the \
+                 source, `headwater schedule set` the interval"
             );
             return Err(Response::refused(RefusalKind::Conflict, message));
         }
@@ -98,7 +98,7 @@ pub(super) fn check_room(state: &State) -> Result<(), Response> {
         return Ok(());
     }
     let message = format!(
-        "{} deployments are protected already, which is the limit",
+        "cannot add the deployment: the limit of {} deployments is reached. Remove one first",
         limits::DEPLOYMENTS_MAX
     );
     Err(Response::refused(RefusalKind::Limit, message))
@@ -107,7 +107,7 @@ pub(super) fn check_room(state: &State) -> Result<(), Response> {
 fn check_uri(uri: &str) -> Result<(), Response> {
     match uri.is_empty() || uri.len() > limits::URI_MAX_BYTES {
         true => {
-            let message = format!("a connection string has 1 to {} bytes", limits::URI_MAX_BYTES);
+            let message = format!("a connection string must have 1 to {} bytes", limits::URI_MAX_BYTES);
             Err(Response::refused(RefusalKind::Limit, message))
         }
         false => Ok(()),
@@ -124,7 +124,7 @@ pub(crate) fn set_source(
 ) -> Answer {
     check_uri(uri)?;
     if stored_as.len() > limits::REPLICA_SETS_PER_DEPLOYMENT {
-        let message = "these are more replica sets than a deployment can have";
+        let message = "the deployment has too many replica sets";
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     find(state, name)?;
@@ -206,7 +206,7 @@ pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wr
         return Ok(Response::Done);
     }
     if known.key != wrapped.key || known.revision.checked_add(1) != Some(wrapped.revision) {
-        let message = format!("the data key of {name} was wrapped again meanwhile; try again");
+        let message = format!("the data key of {name} was rotated concurrently; try again");
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     *known = wrapped.clone();

@@ -70,7 +70,7 @@ pub(crate) fn release(state: &mut State, name: &DeploymentName, number: u64, rel
     deployments::find(state, name)?;
     let hold = state.holds.get_mut(name).and_then(|holds| holds.all.get_mut(&number));
     let Some(hold) = hold else {
-        let message = format!("{name} has no hold {number}: `headwater hold list {name}` shows all");
+        let message = format!("{name} has no hold {number}: `headwater hold list {name}` lists them");
         return Err(Response::refused(RefusalKind::NotFound, message));
     };
     hold.released_ms = hold.released_ms.or(Some(released_ms));

@@ -32,7 +32,7 @@ pub(crate) fn ask(
     }
     let waiting = checks().filter(|(_, check)| check.is_running()).count();
     if waiting >= limits::CHECKS_WAITING_PER_SET {
-        let message = format!("{waiting} checks of {set} wait or run already; wait for one of them");
+        let message = format!("{waiting} checks of {set} are already queued or running; wait for one of them");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     let known = state.integrity.get_or_default(set);

@@ -12,15 +12,15 @@ fn is_hexadecimal(text: &str) -> bool {
 
 pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
     if key.hash.len() != 64 || !is_hexadecimal(&key.hash) {
-        let message = "give the BLAKE3 of the key as 64 hexadecimal digits, never the key";
+        let message = "send the BLAKE3 hash of the key as 64 hexadecimal digits, not the key itself";
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     if id.is_empty() || id.len() > limits::NAME_MAX_BYTES || !is_hexadecimal(id) {
-        let message = "the id of a key is a few hexadecimal digits";
+        let message = "a key id must be a short hexadecimal string";
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     if key.scope.len() > limits::KEY_SCOPE_MAX {
-        let message = format!("a key is for {} deployments at most, or for all", limits::KEY_SCOPE_MAX);
+        let message = format!("a key can be limited to at most {} deployments", limits::KEY_SCOPE_MAX);
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     match state.keys.get(id) {
@@ -35,13 +35,16 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
     }
     if state.keys.values().any(|known| known.name == key.name) {
         let message = format!(
-            "there is a key called {} already; revoke it first, or take another name",
+            "a key named {} already exists; revoke it first, or choose another name",
             key.name
         );
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     if state.keys.len() >= limits::KEYS_MAX {
-        let message = format!("there are {} keys already, which is the limit", limits::KEYS_MAX);
+        let message = format!(
+            "cannot create the key: the limit of {} keys is reached. Revoke one first",
+            limits::KEYS_MAX
+        );
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     state.keys.insert(id.to_owned(), key.clone());

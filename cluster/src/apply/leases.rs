@@ -10,7 +10,10 @@ use crate::state::State;
 pub(crate) fn grant(state: &mut State, deployment: &DeploymentName, agent: &str, expected: u64) -> Answer {
     deployments::find(state, deployment)?;
     if agent.is_empty() || agent.len() > limits::NAME_MAX_BYTES {
-        return Err(Response::refused(RefusalKind::Limit, "an agent's id is a short text"));
+        return Err(Response::refused(
+            RefusalKind::Limit,
+            "the agent id is empty or too long",
+        ));
     }
     let present = state.leases.get(deployment);
     if present.is_some_and(|lease| lease.agent == agent) {

@@ -15,7 +15,7 @@ pub(crate) fn begin(state: &mut State, cluster: &str, nodes: &BTreeMap<NodeId, S
         return Ok(Response::Done);
     }
     if !state.cluster.is_empty() {
-        let message = "the cluster was initialized already, under another name";
+        let message = "the cluster is already initialized under another name";
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
     if cluster.is_empty() || cluster.len() > limits::NAME_MAX_BYTES || nodes.len() > limits::NODES_MAX {
@@ -94,7 +94,7 @@ pub(crate) fn remove(state: &mut State, node: NodeId) -> Answer {
 }
 
 fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
-    let message = || format!("there is no node {node}; a node that was removed joins again with an empty folder");
+    let message = || format!("there is no node {node}; a node that was removed joins again with an empty directory");
     state
         .nodes
         .get_mut(&node)
@@ -104,6 +104,6 @@ fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
 fn check_address(address: &str) -> Result<(), Response> {
     match address.len() <= limits::URI_MAX_BYTES && !address.contains(char::is_whitespace) {
         true => Ok(()),
-        false => Err(Response::refused(RefusalKind::Limit, "an address is HOST:PORT")),
+        false => Err(Response::refused(RefusalKind::Limit, "an address must be HOST:PORT")),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
     if source_version.is_empty() || source_version.len() > limits::NAME_MAX_BYTES {
         return Err(Response::refused(
             RefusalKind::Limit,
-            "a version is a short text such as 6.0.5",
+            "a version must be a short string such as 6.0.5",
         ));
     }
     if let Some(known) = state.replica_sets.get_mut(set) {
@@ -121,7 +121,7 @@ pub(crate) fn set_sync_stop(state: &mut State, set: &ReplicaSetId, incarnation: 
         return Ok(Response::Done);
     }
     if known.phase > Phase::Transferring {
-        let message = format!("the scan of {set} has ended already");
+        let message = format!("the scan of {set} has already ended");
         return Err(Response::refused(RefusalKind::OutOfOrder, message));
     }
     known.sync_stop = Some(stop);
@@ -152,14 +152,14 @@ pub(crate) fn publish_recovery_image(state: &mut State, set: &ReplicaSetId, epoc
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
     if known.recovery_image.as_ref().is_some_and(|now| image.at < now.at) {
-        let message = format!("a newer recovery image of {set} is published already");
+        let message = format!("a newer recovery image of {set} is already published");
         return Err(Response::refused(RefusalKind::OutOfOrder, message));
     }
     // A recovery image from the validation of the initial sync may be published late; the newer one at the same
     // position counts.
     let is_another = |now: &ImageRef| image.at == now.at && image.name != now.name;
     if known.phase == Phase::Complete && known.recovery_image.as_ref().is_some_and(is_another) {
-        let message = format!("a recovery image of {set} at that position is published already");
+        let message = format!("a recovery image of {set} at that position is already published");
         return Err(Response::refused(RefusalKind::OutOfOrder, message));
     }
     known.recovery_image = Some(image.clone());
@@ -188,7 +188,7 @@ pub(crate) fn record_members(
     if members.len() > limits::SOURCE_MEMBERS_MAX || members.iter().any(is_too_long) {
         return Err(Response::refused(
             RefusalKind::Limit,
-            "these cannot be the members of a replica set",
+            "the list of replica set members is invalid",
         ));
     }
     let known = find(state, set)?;
@@ -247,7 +247,7 @@ pub(crate) fn check_epoch(set: &ReplicaSetId, known: &ReplicaSet, given: Epoch) 
 
 pub(crate) fn check_image(image: &ImageRef) -> Result<(), Response> {
     if image.name.is_empty() || image.name.len() > limits::IMAGE_NAME_MAX_BYTES {
-        let message = format!("an image's name has 1 to {} bytes", limits::IMAGE_NAME_MAX_BYTES);
+        let message = format!("an image name must have 1 to {} bytes", limits::IMAGE_NAME_MAX_BYTES);
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     Ok(())

@@ -38,7 +38,7 @@ pub(crate) fn create(
     replica_sets::find(state, set)?;
     if request_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
         let message = format!(
-            "a restore's request has at most {} bytes",
+            "the restore request exceeds the limit of {} bytes",
             limits::RESTORE_TEXT_MAX_BYTES
         );
         return Err(Response::refused(RefusalKind::Limit, message));
@@ -76,7 +76,7 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
     let is_running = |restore: &&Restore| restore.state == RestoreState::Running;
     let running = state.restores.values().filter(is_running).count();
     if running >= limits::RESTORES_RUNNING_MAX {
-        let message = format!("{running} restores are running already; wait for one of them");
+        let message = format!("{running} restores are already running; wait for one of them");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     let name = of.deployment();
@@ -87,7 +87,7 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
         .filter(|restore| restore.replica_set.deployment() == name)
         .count();
     if state.level >= Level::THIRD && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
-        let message = format!("{own} restores of {name} are running already; wait for one of them, or cancel one");
+        let message = format!("{own} restores of {name} are already running; wait for one of them, or cancel one");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     Ok(())
@@ -128,7 +128,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
             true => Ok(Response::Done),
             false => Err(Response::refused(
                 RefusalKind::OutOfOrder,
-                format!("restore {id} has ended already"),
+                format!("restore {id} has already ended"),
             )),
         };
     }
@@ -187,7 +187,7 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
         RestoreState::Cancelled => Ok(Response::Done),
         RestoreState::Finished | RestoreState::Failed => Err(Response::refused(
             RefusalKind::OutOfOrder,
-            format!("restore {id} has ended already"),
+            format!("restore {id} has already ended"),
         )),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epo
             texts.join(", ")
         },
     );
-    let message = format!("snapshot {id} of {set} stays: {reasons}");
+    let message = format!("cannot remove snapshot {id} of {set}: {reasons}");
     Err(Response::refused(RefusalKind::OutOfOrder, message))
 }
 

@@ -80,7 +80,7 @@ fn check_retention(retention: &Retention) -> Result<(), Response> {
     match tiers.into_iter().find(|(_, _, given, max)| given > max) {
         None => Ok(()),
         Some((tier, unit, given, max)) => {
-            let message = format!("{tier} has at most {max} {unit}, not {given}");
+            let message = format!("{tier} can be at most {max} {unit}, not {given}");
             Err(Response::refused(RefusalKind::Limit, message))
         }
     }

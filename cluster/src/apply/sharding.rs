@@ -19,8 +19,8 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
     let all = match &deployment.sharding {
         Some(known) if known.cluster != found.cluster => {
             let message = format!(
-                "deployment {name} protects the sharded cluster {}, but the source is now {}; if that is meant, remove the \
-                 deployment and add it again",
+                "deployment {name} protects the sharded cluster {}, but the source is now {}; if that is intended, \
+                 remove the deployment and add it again",
                 known.cluster, found.cluster
             );
             return Err(Response::refused(RefusalKind::Conflict, message));
@@ -29,8 +29,8 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
         None => match stranger {
             Some(stranger) => {
                 let message = format!(
-                    "deployment {name} protects replica set {stranger}, but the source is now a sharded cluster; if that is \
-                     meant, remove the deployment and add it again"
+                    "deployment {name} protects replica set {stranger}, but the source is now a sharded cluster; if \
+                     that is intended, remove the deployment and add it again"
                 );
                 return Err(Response::refused(RefusalKind::Conflict, message));
             }
@@ -58,7 +58,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
 fn check(found: &Sharding) -> Result<(), Response> {
     let config_servers = found.members.values().filter(|m| m.role == Role::ConfigServers);
     if config_servers.count() != 1 {
-        let message = "a sharded cluster has one replica set of config servers";
+        let message = "a sharded cluster must have exactly one config server replica set";
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     let short = |text: &str| (1..=limits::NAME_MAX_BYTES).contains(&text.len());
@@ -67,7 +67,7 @@ fn check(found: &Sharding) -> Result<(), Response> {
         Role::Shard(shard) => short(set) && short(shard),
     });
     if !named || !short(&found.cluster) {
-        let message = "the names of a cluster, its shards and their replica sets are short texts";
+        let message = "the name of the cluster, a shard or a replica set is empty or too long";
         return Err(Response::refused(RefusalKind::Limit, message));
     }
     Ok(())

@@ -52,7 +52,7 @@ pub(crate) fn request(
         .filter(|(_, snapshot)| snapshot.image.is_none())
         .count();
     if waiting >= limits::SNAPSHOTS_WAITING_PER_SET {
-        let message = format!("{waiting} snapshots of {set} are being taken already; wait for one of them");
+        let message = format!("{waiting} snapshots of {set} are already in progress; wait for one of them");
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     let snapshot = Snapshot::requested(incarnation, reason, asked_ms);
@@ -86,7 +86,7 @@ pub(crate) fn complete(
     match &snapshot.image {
         Some(there) if there == image => Ok(Response::Done),
         Some(_) => {
-            let message = format!("snapshot {id} of {set} is complete already with another image");
+            let message = format!("snapshot {id} of {set} is already complete with another image");
             Err(Response::refused(RefusalKind::Conflict, message))
         }
         None => {

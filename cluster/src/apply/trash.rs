@@ -23,7 +23,7 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
     let entry = entry_for(state, command, by);
     if entry.is_some() && state.trash.len() >= limits::TRASH_ENTRIES_MAX {
         return Err(conflict(format!(
-            "the trash has {} entries, which is the limit: wait until some leave it, or run `headwater trash purge`",
+            "the trash has {} entries, which is the limit: wait until some expire, or run `headwater trash purge`",
             limits::TRASH_ENTRIES_MAX
         )));
     }
@@ -31,7 +31,8 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         && state.trash.values().filter(|other| other.name == *name).count() >= limits::TRASH_ENTRIES_PER_DEPLOYMENT
     {
         return Err(conflict(format!(
-            "the trash has {} entries of {name}, which is the limit: wait until some leave it, or run `headwater trash purge`",
+            "the trash has {} entries of {name}, which is the limit: wait until some expire, or run `headwater trash \
+             purge`",
             limits::TRASH_ENTRIES_PER_DEPLOYMENT
         )));
     }
@@ -70,7 +71,7 @@ fn conflict(message: String) -> Response {
 }
 
 fn missing(id: u64) -> Response {
-    let message = format!("the trash has no entry {id}: `headwater trash list` shows all");
+    let message = format!("the trash has no entry {id}: `headwater trash list` lists them");
     Response::refused(RefusalKind::NotFound, message)
 }
 
@@ -89,14 +90,15 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
         Item::Deployment(pieces) => {
             if state.deployments.contains_key(name) {
                 return Err(conflict(format!(
-                    "another deployment is called {name}: run `headwater trash restore {id} --as NAME` with a free name"
+                    "another deployment is called {name}: run `headwater trash restore {id} --as NAME` with an unused \
+                     name"
                 )));
             }
             deployments::check_room(state)?;
             restore_deployment(state, &entry.directory, name, pieces, least_ms);
         }
         _ if new_name.is_some() => {
-            let message = format!("entry {id} is no deployment, so it cannot get another name: leave out --as");
+            let message = format!("entry {id} is not a deployment, so it cannot be renamed: omit --as");
             return Err(Response::refused(RefusalKind::Limit, message));
         }
         Item::Snapshot { id, members } => {
@@ -274,7 +276,7 @@ fn rewrap(state: &mut State, id: u64, key: &WrappedKey) -> Answer {
     {
         return deployments::replace_key(deployment, &entry.name, key);
     }
-    Err(conflict(format!("entry {id} of the trash is no deployment")))
+    Err(conflict(format!("trash entry {id} is not a deployment")))
 }
 
 /// Adds an entry of a catalog; see [`CatalogEntry::Trash`].

@@ -234,7 +234,7 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
     let mut gaps = oplog_gaps(state, set, image.incarnation);
     if until > image.at.ts && (is_before_floor || gaps.any(|(after, end)| image.at < end && after.ts < until)) {
         let message = format!(
-            "the oplog of {set} after {} was removed; choose another instant",
+            "the oplog of {set} after {} was removed; choose another point in time",
             image.at
         );
         return Err(Response::refused(RefusalKind::OutOfOrder, message));

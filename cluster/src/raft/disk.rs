@@ -43,7 +43,7 @@ pub(crate) enum DiskError {
     Kv(#[from] KvError),
     #[error(transparent)]
     Codec(#[from] CodecError),
-    #[error("{0}; this node must not continue with this disk: let it join again with an empty folder")]
+    #[error("{0}; this node must not continue with this disk: rejoin it with an empty directory")]
     Wrong(String),
 }
 
@@ -81,7 +81,7 @@ impl Disk {
         match self.get::<Identity>(IDENTITY)? {
             Some(found) if found.node == node.0 => Ok(false),
             Some(found) => Err(DiskError::Wrong(format!(
-                "the disk is node {}'s, not node {node}'s",
+                "the local state belongs to node {}, not to node {node}",
                 found.node
             ))),
             None if self.kv.last(b"raft/"..b"raft0")?.is_some() => Err(DiskError::Wrong(
@@ -188,9 +188,9 @@ impl Disk {
         result: Result<T, DiskError>,
     ) -> Result<T, StorageError> {
         result.map_err(|error| {
-            self.host.exit.exit(ExitReason::Storage(format!(
-                "the cluster's log cannot be trusted: {error}"
-            )));
+            self.host
+                .exit
+                .exit(ExitReason::Storage(format!("the Raft log is damaged: {error}")));
             StorageIOError::new(subject, verb, AnyError::new(&error)).into()
         })
     }

@@ -8,7 +8,7 @@ use crate::records::nodes::NodeId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// Nothing was done: only the leader accepts commands.
-    #[error("this daemon does not lead the cluster; ask {}", leader_text(*.leader))]
+    #[error("this daemon is not the leader; ask {}", leader_text(*.leader))]
     NotLeader {
         /// The leader, if it is known.
         leader: Option<NodeId>,
@@ -22,10 +22,10 @@ pub enum ControlError {
         max: usize,
     },
     /// The command may have been carried out, or may be carried out later. Submitting it again is harmless.
-    #[error("the outcome is unknown; look at the state, or submit the command again, which is harmless")]
+    #[error("the outcome is unknown; check the status, or run the command again, which is safe")]
     Unknown,
     /// Nothing was done: the daemon is ending.
-    #[error("the cluster's control has stopped on this daemon")]
+    #[error("Raft has stopped on this daemon")]
     Stopped,
     /// Nothing was done: a node that has not been upgraded yet could not read what needs this level.
     #[error(
@@ -41,10 +41,10 @@ pub enum ControlError {
     )]
     NoLeader,
     /// The membership was not changed.
-    #[error("the members of the cluster were not changed: {0}")]
+    #[error("cannot change the cluster membership: {0}")]
     Membership(String),
     /// The member could not be started.
-    #[error("the cluster's control cannot start: {0}")]
+    #[error("cannot start Raft: {0}")]
     Start(String),
 }
 

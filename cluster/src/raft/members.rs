@@ -134,7 +134,8 @@ impl Members {
     }
 
     async fn change(&self, change: impl Future<Output = Changed>) -> Result<(), ControlError> {
-        let slow = || "most of the nodes did not agree in time; look at the cluster's status, and try again".to_owned();
+        let slow =
+            || "no majority of the nodes agreed in time; check `headwater cluster status`, and try again".to_owned();
         match within(&self.host, timeout(CHANGE_PATIENCE, change)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => Err(ControlError::NotLeader {

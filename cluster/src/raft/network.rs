@@ -35,7 +35,7 @@ pub(crate) enum CallError {
     Codec(#[from] CodecError),
     #[error("peer {0} did not answer in time")]
     Late(u64),
-    #[error("peer {peer} refused: {reason}")]
+    #[error("peer {peer} rejected the request: {reason}")]
     Refused { peer: u64, reason: String },
 }
 

@@ -64,11 +64,11 @@ impl Alert {
 pub const KINDS: [(&str, &str); 17] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
-    ("backup_problem", "a backup cannot continue without help"),
+    ("backup_problem", "a backup cannot continue without intervention"),
     ("snapshot_late", "no snapshot was completed for twice the interval"),
-    ("agent_down", "no agent of a deployment reports"),
+    ("agent_down", "no agent of a deployment is reporting"),
     ("node_down", "a node of the cluster does not answer"),
-    ("damage", "something stored is damaged"),
+    ("damage", "stored data is damaged"),
     ("stopped", "a user stopped a deployment"),
     (
         "proof_late",
@@ -82,10 +82,10 @@ pub const KINDS: [(&str, &str); 17] = [
         "clocks_differ",
         "the clocks of the source, the agent and the daemon differ",
     ),
-    ("trash", "a deletion waits in the trash"),
+    ("trash", "a deletion is pending in the trash"),
     ("lock_expiring", "the object locks of a store are not extended"),
     ("copy_behind", "a second copy lags, fails or is damaged"),
-    ("channel_failing", "a channel does not take notifications"),
+    ("channel_failing", "notifications to a channel fail"),
     ("space_low", "a directory of a daemon is nearly full"),
     (
         "unknown_option",

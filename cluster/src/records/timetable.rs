@@ -65,11 +65,12 @@ pub struct Timetable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimetableFault {
     /// Too short or too long.
-    #[error("an interval between snapshots has {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds, not {0}")]
+    #[error("the snapshot interval must be {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds, not {0}")]
     Interval(u64),
     /// The time of day or the time zone is not valid.
     #[error(
-        "a reference time is a time of the day, 00:00 to 23:59, in a time zone such as Europe/Berlin or between -23:59 and +23:59"
+        "the reference time must be a time of day, 00:00 to 23:59, in a time zone such as Europe/Berlin or between \
+         -23:59 and +23:59"
     )]
     Reference,
 }

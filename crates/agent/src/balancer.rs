@@ -29,7 +29,7 @@ pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<Balance
     let outcome = match (outcome, &order.request) {
         (Ok(outcome), _) => outcome,
         (Err(error), BalancerCommand::Look | BalancerCommand::Stop) if is_final(&error) => BalancerOutcome::Failed {
-            why: format!("{error}; the login needs the role clusterManager, or backup, on the config servers"),
+            why: format!("{error}; the user needs the role clusterManager, or backup, on the config servers"),
         },
         (Err(error), request) => {
             tracing::warn!(?request, %error, "cannot read or change the balancer's state; trying again");

@@ -29,9 +29,7 @@ use crate::{capacity, stream, trial};
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// The service does not know the key.
-    #[error(
-        "the service refuses the agent key: {0}; take the file agent.key from the folder of the daemon and name it with --key-file"
-    )]
+    #[error("the service rejected the agent key: {0}; pass agent.key from the daemon's directory with --key-file")]
     Key(String),
     /// The settings cannot work.
     #[error(transparent)]
@@ -279,7 +277,7 @@ async fn follow(
                 return Err(AgentError::Key(refusal.message));
             }
             Err(refusal) => tracing::error!(
-                "the service refuses this agent's request for orders: {}",
+                "the service rejects this agent's request for orders: {}",
                 refusal.message
             ),
         }

@@ -71,7 +71,7 @@ enum Queue {
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidService {
     /// No URL at all.
-    #[error("no service URL is set; name at least one, as http://host:port")]
+    #[error("no service URL is set; specify at least one, as http://host:port")]
     NoUrl,
     /// The HTTP client could not be created.
     #[error("the HTTP client could not be set up: {0}")]

@@ -21,7 +21,7 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
     let Some(cluster) = cluster else {
         return Err(refused(
             "the config servers belong to no cluster yet: config.version has no clusterId",
-            "add the first shard with sh.addShard(), then look at `headwater status` again",
+            "add the first shard with sh.addShard(), then check `headwater status` again",
         ));
     };
     let shards = rows(&node, "config", "shards").await?;
@@ -93,7 +93,7 @@ async fn config_servers(node: &Member, hello: &Hello) -> Result<MemberReport, St
     let connection = map.get_document("map").and_then(|map| map.get_str("config"));
     let config = connection.ok().and_then(in_two);
     let (set, hosts) =
-        config.ok_or_else(|| refused("the mongos does not name its config servers", "ask another mongos"))?;
+        config.ok_or_else(|| refused("the mongos does not name its config servers", "use another mongos"))?;
     Ok(MemberReport {
         set,
         shard: None,

@@ -85,13 +85,13 @@ pub(crate) fn set_of(hello: &Hello) -> Result<&String, StreamFault> {
     if !hello.primary && !hello.secondary {
         return Err(refused(
             "the member answers but holds no data: it is an arbiter, starting or removed",
-            "name other members in the deployment's connection string, or wait until it is a secondary",
+            "specify other members in the deployment's connection string, or wait until it is a secondary",
         ));
     }
     if hello.lacks_indexes {
         return Err(refused(
             "the member has buildIndexes: false, so a backup of it would lack the indexes of its replica set",
-            "name another member, or the whole replica set, in the deployment's connection string",
+            "specify another member, or the whole replica set, in the deployment's connection string",
         ));
     }
     Ok(set)
@@ -191,7 +191,7 @@ impl Stream {
         }
         let stored = self.order.stored_as.get(set).unwrap_or(set);
         ReplicaSetId::new(self.order.deployment.clone(), stored)
-            .map_err(|e| refused(&e.to_string(), "a replica set with such a name cannot be protected"))
+            .map_err(|e| refused(&e.to_string(), "this replica set name is not supported"))
     }
 
     async fn open(&self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {

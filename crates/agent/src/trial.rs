@@ -34,7 +34,10 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
         Ok(Err(StreamError::Fault(fault))) => Some(fault),
         Ok(Err(StreamError::Reopen(why))) => Some(StreamFault::Unreachable { detail: why }),
         Err(_) => Some(StreamFault::Unreachable {
-            detail: format!("the source did not answer everything within {} s", WITHIN.as_secs()),
+            detail: format!(
+                "the source did not complete the connection test within {} s",
+                WITHIN.as_secs()
+            ),
         }),
     };
     SourceTried {

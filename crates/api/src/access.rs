@@ -67,7 +67,8 @@ impl Access {
         if self.bearer(key).is_some_and(|bearer| bearer.role == role) {
             return Ok(());
         }
-        let id = key_id(key).ok_or_else(|| Refusal::new(RefusalKind::Invalid, "a key has the form hw_ID_SECRET"))?;
+        let id =
+            key_id(key).ok_or_else(|| Refusal::new(RefusalKind::Invalid, "a key must have the form hw_ID_SECRET"))?;
         let control = &self.ctx.control;
         if let Some(former) = self.id_of(&name).filter(|former| former != id) {
             submit(control, Command::RemoveKey { id: former }).await?;
@@ -129,8 +130,8 @@ impl Access {
 /// create keys for any deployment, so limiting its own key would protect nothing.
 fn check(request: &CreateKey) -> Result<(), Refusal> {
     let message = match (request.role, request.deployments.is_empty()) {
-        (KeyRole::Agent, true) => "an agent's key names the deployments that it may back up",
-        (KeyRole::Admin, false) => "an administrator's key is for all deployments",
+        (KeyRole::Agent, true) => "an agent key must list the deployments that it may back up",
+        (KeyRole::Admin, false) => "an admin key cannot be limited to deployments",
         _ => return Ok(()),
     };
     Err(Refusal::new(RefusalKind::Invalid, message))

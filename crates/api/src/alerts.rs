@@ -152,7 +152,7 @@ fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
         state: None,
         pending: false,
         subject: "notifications".to_owned(),
-        text: "notifications: this is a test by `headwater alerts test`, nothing is wrong".to_owned(),
+        text: "notifications: this is a test from `headwater alerts test`; no action is needed".to_owned(),
         begun: rfc3339(now_ms),
         ended: None,
         acknowledged: None,

@@ -103,7 +103,7 @@ impl Cluster {
             // A node that was removed while it did not run cannot know that, because the others no longer answer it.
             (false, None) if control.state().nodes.len() > 1 => {
                 let no_leader = headwater_cluster::ControlError::NoLeader;
-                format!("{no_leader}. If this node was removed, it joins again with an empty directory")
+                format!("{no_leader}. If this node was removed, rejoin it with an empty directory")
             }
             (false, None) => headwater_cluster::ControlError::NoLeader.to_string(),
         };
@@ -164,7 +164,8 @@ impl Cluster {
         }
         if let Some(known) = known.filter(|known| known.answers && !known.replica_sets.is_empty()) {
             let message = format!(
-                "node {node} answers and owns {} replica sets: drain it first, with `headwater cluster drain {node}`",
+                "node {node} is running and owns {} replica sets: drain it first, with `headwater cluster drain \
+                 {node}`",
                 known.replica_sets.len()
             );
             return Err(Refusal::new(RefusalKind::Conflict, message));

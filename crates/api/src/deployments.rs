@@ -86,7 +86,7 @@ impl Deployments {
             .or(known.map(|known| known.schedule.timetable.interval_s))
             .unwrap_or(self.ctx.tuning.snapshot_interval_s);
         if interval < SNAPSHOT_INTERVAL_LEAST_S {
-            let message = format!("snapshots can be taken every {SNAPSHOT_INTERVAL_LEAST_S} seconds at the most");
+            let message = format!("the snapshot interval must be at least {SNAPSHOT_INTERVAL_LEAST_S} seconds");
             return Err(Refusal::new(RefusalKind::Invalid, message));
         }
         let name = request.name.clone();
@@ -129,7 +129,7 @@ impl Deployments {
                 "not encrypted"
             };
             return conflict(format!(
-                "{name} exists already, {is}; that is decided when a deployment is added: remove it first"
+                "{name} already exists, {is}; encryption cannot be changed later: remove the deployment first"
             ));
         }
         let interval_s = known.schedule.timetable.interval_s;
@@ -138,7 +138,7 @@ impl Deployments {
             .is_some_and(|wanted| wanted != interval_s)
         {
             return conflict(format!(
-                "{name} exists already with another interval: `headwater schedule set {name} --interval …` changes it"
+                "{name} already exists with another interval: `headwater schedule set {name} --interval …` changes it"
             ));
         }
         if request

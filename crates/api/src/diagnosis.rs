@@ -158,12 +158,12 @@ fn of_cluster(view: &ClusterView) -> Diagnosis {
     let (all, answering) = (voters.clone().count(), voters.filter(|node| node.answers).count());
     let counted = format!("{answering} of {all} voting nodes answer");
     match (view.leader.filter(|_| answering * 2 > all), &view.upgrade) {
-        (None, _) => found(format!("{counted}, and none can lead")).failed("start a majority of the daemons"),
+        (None, _) => found(format!("{counted}, and there is no leader")).failed("start a majority of the daemons"),
         _ if answering < all => found(counted).warning("start the other daemons"),
         (_, Some(upgrade)) => found(format!("the upgrade to {} is not complete", upgrade.version))
             .warning("`headwater cluster status` shows what it waits for"),
         _ if all == 2 => found("a cluster of two nodes stops if either fails".to_owned()).warning("add a third daemon"),
-        (Some(leader), None) => found(format!("{counted}, and node {leader} leads")),
+        (Some(leader), None) => found(format!("{counted}, and node {leader} is the leader")),
     }
 }
 
@@ -173,22 +173,19 @@ fn of_trash(deletions: &Deletions) -> Diagnosis {
         (None, _) => found("one API key can delete all backups at once")
             .warning("set `store.deletionDelay: 7d` for every daemon"),
         (_, Some((seconds, _))) => found(&format!(
-            "the delay of deletions will fall to {}",
+            "the deletion delay will drop to {}",
             readable::seconds(seconds)
         ))
-        .warning("if that is not meant, correct `store.deletionDelay` for every daemon"),
-        (Some(0), None) => found("deletions are final at once, as `store.deletionDelay` says"),
-        (Some(seconds), None) => found(&format!(
-            "deletions can be taken back for {}",
-            readable::seconds(seconds)
-        )),
+        .warning("if that is not intended, correct `store.deletionDelay` for every daemon"),
+        (Some(0), None) => found("deletions are immediately permanent, as set in `store.deletionDelay`"),
+        (Some(seconds), None) => found(&format!("deletions can be reverted for {}", readable::seconds(seconds))),
     }
 }
 
 fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
     let skew_s = ahead_s.unsigned_abs();
     if skew_s < CLOCK_SKEW_WARNING_S {
-        return Diagnosis::new("clock", subject, format!("the clock of {other} agrees"));
+        return Diagnosis::new("clock", subject, format!("the clock of {other} is in sync"));
     }
     let direction = if ahead_s > 0 { "ahead" } else { "behind" };
     Diagnosis::new(
@@ -203,7 +200,7 @@ fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
     let found = |text: &str| Diagnosis::new("source", name, text);
     match tried.map(|tried| tried.fault) {
         None => found("no agent answered").failed("start `headwater agent`, with a key for this deployment"),
-        Some(None) => found("an agent opened a new connection, and may read the source"),
+        Some(None) => found("an agent opened a new connection, and has permission to read the source"),
         Some(Some(StreamFault::Refused { detail, cure })) => found(&detail).failed(cure),
         Some(Some(StreamFault::OplogLost { detail })) => found(&detail)
             .failed("a new initial sync is needed; enlarge the oplog of the source to prevent the next one"),

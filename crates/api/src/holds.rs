@@ -129,8 +129,9 @@ impl Holds {
             true if key(wanted) > key(latest) || *at == At::Latest => Ok((latest.into(), true)),
             true => Ok((wanted.into(), false)),
             false => {
-                let message =
-                    format!("nothing of {name} can be restored up to that instant: see `headwater timeline {name}`");
+                let message = format!(
+                    "nothing of {name} can be restored up to that point in time: see `headwater timeline {name}`"
+                );
                 Err(Refusal::new(RefusalKind::NotRestorable, message))
             }
         }

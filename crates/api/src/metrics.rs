@@ -257,7 +257,7 @@ impl MetricsPage {
         }
         gauge(
             "headwater_problem",
-            "1 while something keeps the backup from going on.",
+            "1 while the backup is blocked.",
             f64::from(u8::from(status.problem.is_some())),
         );
         let seconds = [
@@ -283,12 +283,12 @@ impl MetricsPage {
             ),
             (
                 "headwater_restorable_from_timestamp_seconds",
-                "First instant that can be restored.",
+                "First point in time that can be restored.",
                 last(status.restorable.map(|r| r.from)),
             ),
             (
                 "headwater_restorable_to_timestamp_seconds",
-                "Last instant that can be restored.",
+                "Last point in time that can be restored.",
                 last(status.restorable.map(|r| r.to)),
             ),
         ];
@@ -308,7 +308,7 @@ impl MetricsPage {
         if let Some(at) = shown.map(|image| image.at.ts.seconds()).max() {
             gauge(
                 "headwater_last_snapshot_instant_timestamp_seconds",
-                "The instant that the newest snapshot shows.",
+                "The point in time that the newest snapshot shows.",
                 f64::from(at),
             );
         }
@@ -404,7 +404,7 @@ impl MetricsPage {
         if let Some(ms) = compared {
             gauge(
                 "headwater_compared_since_timestamp_seconds",
-                "Every document was compared with the source after this instant.",
+                "Every document was compared with the source after this point in time.",
                 ms as f64 / 1000.0,
             );
         }

@@ -140,7 +140,7 @@ impl Past {
                 let own = state.deployments.get(name).map(|deployment| deployment.uri.clone());
                 let own = own.filter(|uri| !is_member && !redact::is_withheld(uri));
                 own.map(Some).ok_or_else(|| {
-                    Refusal::invalid("the daemon has no connection string for this source; give --to-uri")
+                    Refusal::invalid("the daemon has no connection string for this source; pass --to-uri")
                 })
             }
         }
@@ -171,7 +171,7 @@ impl Past {
     ) -> Result<Subject, Refusal> {
         if options.replica_set.is_some() && Names::of(&self.ctx.control.state(), name).is_some() {
             return Err(Refusal::invalid(format!(
-                "{name} is a sharded cluster, which is written to as a whole; leave out the replica set"
+                "{name} is a sharded cluster, and writes to a single member are not supported; omit the replica set"
             )));
         }
         self.subject(name, options).await

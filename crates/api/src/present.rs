@@ -134,7 +134,7 @@ impl Presence {
             ..CaughtUp::default()
         };
         if self.member.only_reads() {
-            return unknown("the source is not asked when the store is read without a daemon".to_owned());
+            return unknown("the source is not contacted when the store is read without a daemon".to_owned());
         }
         let deadline = Instant::now() + patience.limit();
         let answer = loop {

@@ -84,7 +84,7 @@ impl Router {
             biased;
             answer = rpc::ask(transport.as_ref(), owner, &question, &frame, patience) => answer,
             _ = moved => {
-                let message = format!("{set} was given from node {owner} to another; ask again");
+                let message = format!("{set} moved from node {owner} to another node; try again");
                 Err(Refusal::new(RefusalKind::Unavailable, message))
             }
         }

@@ -107,7 +107,7 @@ impl Server {
             PeerRequest::Enter(id) => value(api.cluster.grant_vote(id).await?),
             PeerRequest::Expel(id) => value(api.cluster.remove_member(id).await?),
             PeerRequest::Removed => {
-                tracing::error!(node = %ctx.node, "this node was removed from its cluster; stop it, and delete its folder");
+                tracing::error!(node = %ctx.node, "this node was removed from its cluster; stop it, and delete its directory");
                 self.node.member.remove();
                 value(Accepted {})
             }

@@ -98,8 +98,8 @@ impl Snapshots {
             let others = self.snapshots(name).await?;
             if !others.iter().any(|other| other.id != *id && is_sound(other)) {
                 let message = format!(
-                    "snapshot {id} is the last restorable point of {name}: without it nothing can be restored. To delete it all the \
-                     same: `headwater snapshot delete {name} {id} --force`"
+                    "snapshot {id} is the last restorable point of {name}: without it nothing can be restored. To \
+                     delete it anyway: `headwater snapshot delete {name} {id} --force`"
                 );
                 return Err(Refusal::new(RefusalKind::Conflict, message));
             }

@@ -159,32 +159,35 @@ impl Source<'_> {
         };
         let Some(tried) = tried else {
             let why =
-                "no agent tried the connection string: start one with `headwater agent`, or upgrade the one that runs";
+                "no agent tested the connection string: start one with `headwater agent`, or upgrade the running agent";
             return untried(why.to_owned());
         };
         let is_lost = match &tried.fault {
             None => false,
             Some(StreamFault::OplogLost { detail }) if !new_source => {
                 return Err(self.refused(&format!(
-                    "the source does not hold the last stored oplog entry, so the backup cannot continue there: {detail}. If it \
-                     is meant, --new-source starts a new initial sync, and the snapshots stay"
+                    "the source does not hold the last stored oplog entry, so the backup cannot continue there: \
+                     {detail}. If it is intended, --new-source starts a new initial sync, and the snapshots stay"
                 )));
             }
             Some(StreamFault::OplogLost { .. }) => true,
             Some(StreamFault::Unreachable { detail }) if self.is_same_place && self.is_streamed => {
                 return Err(self.refused(&format!(
-                    "the source answers under its present connection string, but not under this one: {detail}"
+                    "the source is reachable with its current connection string, but not with the new one: {detail}"
                 )));
             }
             Some(StreamFault::Unreachable { detail }) => {
                 return untried(format!("the source is not reachable: {detail}"));
             }
             Some(StreamFault::Refused { detail, cure }) => {
-                return Err(self.refused(&format!("the source refuses: {}; {cure}", detail.trim_end_matches('.'))));
+                return Err(self.refused(&format!(
+                    "cannot back up the source: {}; {cure}",
+                    detail.trim_end_matches('.')
+                )));
             }
         };
         let another = |what: &str| {
-            let message = format!("{what}: add it as a deployment of its own, and stop {}", self.name);
+            let message = format!("{what}: add it as a separate deployment, and stop {}", self.name);
             Err(self.refused(&message))
         };
         match (&self.known.sharding, &tried.cluster) {
@@ -320,7 +323,7 @@ mod tests {
         };
         let wrong_option = decided(&streamed, down()).unwrap_err();
         assert!(
-            wrong_option.contains("under its present connection string"),
+            wrong_option.contains("with its current connection string"),
             "{wrong_option}"
         );
         assert!(decided(&MOVED, down()).is_err());

@@ -188,7 +188,7 @@ async fn enrol(
     for copy in &settings.copies {
         if env.stores.stores.iter().any(|(uri, _)| *uri == copy.uri) {
             let reason = format!(
-                "copy {} has the store of the backups themselves: remove it from store.copies",
+                "copy {} points to the primary store: remove it from store.copies",
                 copy.name
             );
             return Err(StartError::Rejected(reason));
@@ -208,8 +208,8 @@ async fn enrol(
         && ownership::owner(objects).await.map_err(JoinError::Store)?.is_none();
     tuning.unshareable = env.stores.without_conditions.first().map(|store| {
         format!(
-            "{store} does not honour conditional writes, so two daemons could replace each other's oplog there: run a single \
-             daemon, or move the backups to another service with `headwater store move`"
+            "{store} does not honour conditional writes, so two daemons could overwrite each other's oplog there: run \
+             a single daemon, or move the backups to another service with `headwater store move`"
         )
     });
     let ask = if begins { Vec::new() } else { tuning.seeds.clone() };

@@ -366,8 +366,8 @@ impl StatusViews {
         if of_store.is_empty() && record.phase == Phase::Complete && oplog_range.is_none() {
             let name = id.deployment();
             let reason = format!(
-                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data {name}` shows \
-                 what is left, and `headwater deployment resync {name}` begins again"
+                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data \
+                 {name}` shows what is left, and `headwater deployment resync {name}` starts a new initial sync"
             );
             of_store.push(Condition::problem(BackupState::Damaged, None, reason));
         }

@@ -56,7 +56,8 @@ impl Trash {
     /// create any other.
     pub async fn purge(&self, id: u64, key: &ClusterKey, seal: &str) -> Result<(), Refusal> {
         if !key.is_purge(&self.entry(id)?, seal) {
-            let message = "a purge needs the key of this cluster: give --cluster-key with cluster.key from the directory of a daemon";
+            let message = "a purge needs the key of this cluster: pass --cluster-key with cluster.key from the \
+                           directory of a daemon";
             return Err(Refusal::new(RefusalKind::Forbidden, message));
         }
         submit(&self.ctx.control, Command::Trash(TrashCommand::Purge { id }))

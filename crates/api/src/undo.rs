@@ -58,7 +58,7 @@ impl Past {
             begin.ok_or_else(|| {
                 Refusal::new(
                     RefusalKind::NotFound,
-                    format!("the audit log has no run {id} of {name}; for an old one, give --since too"),
+                    format!("the audit log has no run {id} of {name}; for an old one, pass --since too"),
                 )
             })
         });

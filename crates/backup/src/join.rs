@@ -215,8 +215,8 @@ async fn require_free(objects: &dyn Objects) -> Result<(), StoreError> {
 /// The error for an empty store, given to the founder that claimed a store before: this one was emptied, or it is another one.
 fn claim_missing(cluster: &str) -> StoreError {
     let detail = format!(
-        "the store is empty, though cluster {cluster} has used its store before: it is not mounted, or it is another one. Mount \
-         it, or configure the previous store; nothing was written to the empty one"
+        "the store is empty, though cluster {cluster} has used its store before: it is not mounted, or it is a \
+         different store. Mount it, or configure the previous store; nothing was written to the empty one"
     );
     StoreError::refused(ownership::KEY, detail)
 }

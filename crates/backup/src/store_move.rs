@@ -105,8 +105,8 @@ impl Move {
     pub async fn inspect(host: &Host, from: StoreUris, to: StoreUris) -> Outcome<Move> {
         if from == to {
             let (message, help) = (
-                "the old and the new places are the same",
-                "name the new ones: --to URI, --to-oplog URI, --to-sync URI",
+                "the old and the new store are the same",
+                "specify the new store: --to URI, --to-oplog URI, --to-sync URI",
             );
             return Err(MoveError::Rejected(
                 RefusalKind::Invalid,
@@ -125,7 +125,7 @@ impl Move {
         let claimed = ownership::owner(from.opened.objects.as_ref()).await?;
         let Some(claimed) = claimed else {
             let message = format!("no cluster keeps its backups in {}", from.places.blocks);
-            let help = "give the --store and the settings file that the daemons have";
+            let help = "pass the same --store and settings file that the daemons use";
             return Err(MoveError::Rejected(RefusalKind::NotFound, message, Some(help)));
         };
         let cluster = ownership::cluster_of(&claimed).to_owned();
@@ -194,7 +194,7 @@ impl Move {
     }
 
     fn is_there(&self, place: &str) -> MoveError {
-        let message = format!("the backups of cluster {} are in {place} already", self.cluster);
+        let message = format!("the backups of cluster {} are already in {place}", self.cluster);
         conflict(message, Some("start the daemons with that store"))
     }
 
@@ -209,7 +209,7 @@ impl Move {
             let objects = self.to.opened.at(to);
             let left = ownership::moved_away(objects.as_ref(), part).await?;
             if left.is_none() && !self.of_part(objects, part).await?.is_empty() {
-                return Err(conflict(format!("{to} holds {part} slices already"), None));
+                return Err(conflict(format!("{to} already contains {part} slices"), None));
             }
         }
         for (name, (uri, objects)) in self.to.stores() {
@@ -223,7 +223,7 @@ impl Move {
                 Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&name)),
                 Some(claimed) => return Err(conflict(format!("{name} belongs to cluster {claimed}"), None)),
                 None if objects.list("").await?.is_empty() => {}
-                None => return Err(conflict(format!("{name} is not empty"), Some("choose an empty place"))),
+                None => return Err(conflict(format!("{name} is not empty"), Some("choose an empty store"))),
             }
         }
         Ok(())
@@ -315,7 +315,7 @@ impl Move {
             bytes += plan.bytes();
             match plan.first_change() {
                 Some(key) if begin.elapsed() > PATIENCE => {
-                    let help = "stop all daemons, then run the same command again; it continues";
+                    let help = "stop all daemons, then run the same command again; it resumes";
                     return Err(conflict(
                         format!("a daemon still writes to the old store: {key}"),
                         Some(help),

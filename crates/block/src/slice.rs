@@ -126,7 +126,7 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
     let raw = stored::unpack(&packed.stored).filter(|raw| checksum(raw) == packed.checksum);
     let raw = raw.ok_or(SliceFault::Leaves("one does not match its checksum"))?;
     let Ok(Node::Leaf(leaf)) = Node::decode(raw.clone(), 0) else {
-        return Err(SliceFault::Leaves("one is no sorted leaf"));
+        return Err(SliceFault::Leaves("one is not a sorted leaf"));
     };
     // Columns decode to nothing but valid documents under their keys.
     if stored::columns_of(&packed.stored).is_none() {
@@ -134,7 +134,7 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
         for (key, value) in leaf.records() {
             let document = value
                 .strip_prefix(&[PLAIN_DOCUMENT])
-                .ok_or(SliceFault::Leaves("a record is no document"))?;
+                .ok_or(SliceFault::Leaves("a record is not a document"))?;
             validate::document(document)?;
             own.clear();
             DocumentKey::append(&mut own, document)?;

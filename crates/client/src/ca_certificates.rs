@@ -15,7 +15,7 @@ pub fn read(ca_file: Option<&Path>) -> Outcome<Option<Vec<u8>>> {
     match Certificate::from_pem_bundle(&pem) {
         Ok(found) if !found.is_empty() => Ok(Some(pem)),
         _ => {
-            let message = format!("{} does not hold certificates in PEM", path.display());
+            let message = format!("{} contains no PEM certificates", path.display());
             Err(Failure::new(Exit::Usage, message))
         }
     }

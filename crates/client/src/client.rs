@@ -52,7 +52,7 @@ impl Client {
         let unusable = |e: reqwest::Error| {
             let failure = Failure::new(Exit::Failed, format!("the HTTP client cannot start: {}", innermost(&e)));
             match secured {
-                true => failure.help("give the CA certificate of the backup server with --ca-file"),
+                true => failure.help("pass the CA certificate of the backup server with --ca-file"),
                 false => failure,
             }
         };
@@ -157,7 +157,7 @@ impl Client {
     }
 
     async fn send<B: Serialize>(&self, method: Method, path: &str, body: Option<&B>) -> Outcome<Response> {
-        let mut last = Failure::new(Exit::Usage, "no service is given").help("give --service http://HOST:PORT");
+        let mut last = Failure::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
         let services = &self.access.services;
         for (number, service) in services.iter().enumerate() {
             let has_next = number + 1 < services.len();
@@ -209,7 +209,7 @@ async fn read<T: DeserializeOwned>(response: Response) -> Outcome<T> {
 
 /// The failure of an answer that is not the expected JSON.
 pub fn unreadable(e: &serde_json::Error) -> Failure {
-    let failure = Failure::new(Exit::Failed, format!("the service's answer cannot be read: {e}"));
+    let failure = Failure::new(Exit::Failed, format!("cannot read the service's response: {e}"));
     failure.help("use the same version of headwater on both sides")
 }
 
@@ -221,7 +221,7 @@ async fn refusal_of(response: Response) -> Failure {
         Err(_) => {
             let failure = Failure::new(
                 Exit::Failed,
-                format!("an answer with status {status} does not come from a Headwater service"),
+                format!("a response with status {status} does not come from a Headwater service"),
             );
             failure.help("check the address given with --service")
         }
@@ -232,10 +232,10 @@ fn unreachable(service: &str, error: &reqwest::Error) -> Failure {
     let reason = innermost(error);
     let help = match reason.as_str() {
         reason if reason.contains("certificate") => {
-            "give the CA certificate of the backup server with --ca-file, and use the host name of its certificate"
+            "pass the CA certificate of the backup server with --ca-file, and use the host name of its certificate"
         }
         reason if reason.contains("corrupt message") => "it may not use TLS: write http:// instead of https://",
-        _ => "start `headwater daemon`, or give its address with --service",
+        _ => "start `headwater daemon`, or pass its address with --service",
     };
     Failure::new(Exit::Unreachable, format!("no service answers at {service}: {reason}")).help(help)
 }
@@ -246,11 +246,11 @@ fn broken(error: &reqwest::Error) -> Failure {
 }
 
 fn silent() -> Failure {
-    unanswered(&format!("nothing arrived for {} s", SILENCE_DEADLINE.as_secs()))
+    unanswered(&format!("no data was received for {} s", SILENCE_DEADLINE.as_secs()))
 }
 
 fn unanswered(why: &str) -> Failure {
-    let message = format!("the connection to the service broke: {why}");
+    let message = format!("the connection to the service was lost: {why}");
     let failure = Failure {
         is_unanswered: true,
         ..Failure::new(Exit::Unreachable, message)

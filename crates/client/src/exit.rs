@@ -84,49 +84,52 @@ impl Exit {
     /// The meaning and the cure, for `headwater explain exit`.
     pub fn explanation(self) -> (&'static str, &'static str) {
         match self {
-            Exit::Ok => ("Everything asked for was done.", "Nothing to do."),
+            Exit::Ok => ("The command succeeded.", "No action is needed."),
             Exit::Failed => (
-                "What was asked for could not be done; the message says why.",
-                "Follow the help line of the message; look into the log of the daemon if there is none.",
+                "The command failed; the error message gives the cause.",
+                "Follow the help line of the error. If it has none, check the daemon's log.",
             ),
             Exit::Usage => (
-                "The command line is invalid, or a confirmation was needed and could not be asked for.",
-                "See `headwater COMMAND --help`; give --yes where a script must confirm.",
+                "The command line is invalid, or the command requires confirmation and has no terminal.",
+                "See `headwater COMMAND --help`; pass --yes to confirm from a script.",
             ),
             Exit::NotFound => (
-                "There is no deployment, snapshot or restore of that name.",
+                "The deployment, snapshot or restore does not exist.",
                 "See `headwater deployment list`, `headwater snapshot list NAME` or `headwater restores list`.",
             ),
             Exit::Conflict => (
-                "It cannot be done in the present state, for example because the thing exists already or is busy.",
-                "See `headwater status`, then change the state or the command.",
+                "The resource already exists, is busy, or is in the wrong state.",
+                "Check `headwater status`, resolve the conflict, and try again.",
             ),
             Exit::Auth => (
-                "The service did not accept the key, or there was none.",
-                "Give --key-file or HEADWATER_KEY_FILE; an administrator's key is in admin.key in the daemon's folder.",
+                "The API key is missing, is invalid, or lacks permission.",
+                "Pass --key-file or set HEADWATER_KEY_FILE. The admin key is admin.key in the daemon's directory.",
             ),
             Exit::Unreachable => (
-                "No service answered at the addresses given.",
-                "Start the daemon, or give its address with --service or HEADWATER_SERVICE.",
+                "No daemon is reachable at the given addresses.",
+                "Start the daemon, or pass its address with --service or HEADWATER_SERVICE.",
             ),
             Exit::NotRestorable => (
-                "The instant asked for is in no restorable range.",
-                "See `headwater timeline NAME` and choose an instant within a range.",
+                "The requested point in time is not in a restorable range.",
+                "See `headwater timeline NAME` and choose a point in time within a range.",
             ),
             Exit::Verification => (
-                "The data was written, but it is not what the backup holds; do not use the target.",
+                "The restored data does not match the backup; do not use the target.",
                 "Make sure that nothing else writes to the target, and restore again.",
             ),
             Exit::Damaged => (
-                "A verification found that stored data is not what it should be.",
-                "See `headwater verify status NAME` for what is affected; take a new snapshot, or resync if the head is.",
+                "A verification found damaged or inconsistent backup data.",
+                "See `headwater verify status NAME` for what is affected; take a new snapshot, or resync if the head \
+                 is damaged.",
             ),
             Exit::Alert => (
                 "`headwater status --check` or `headwater doctor` found that something needs attention.",
-                "See `headwater status` for what and why, and `headwater alerts list` for since when.",
+                "See `headwater status` for the cause, and `headwater alerts list` for when it began.",
             ),
             Exit::Incomplete => (
-                "The target refused some index, view or option, --skip-damaged left out lost documents, or shards share an _id; everything else was restored. Or an undo has left conflicts, which it lists.",
+                "The restore is partial: the target rejected an index, view or option, --skip-damaged skipped lost \
+                 documents, or shards share an _id. Everything else was restored. For an undo: the listed conflicts \
+                 remain.",
                 "See `headwater restores show ID` for what is missing and why, and create it in a way that the target accepts.",
             ),
             Exit::Retry => (
@@ -134,7 +137,7 @@ impl Exit {
                 "Run the same command again later.",
             ),
             Exit::Interrupted => (
-                "You stopped the command. Work that the daemon does goes on.",
+                "The command was interrupted. Work that runs on the daemon continues.",
                 "For a restore: `headwater restores wait ID` follows it again.",
             ),
         }

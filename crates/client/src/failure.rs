@@ -99,12 +99,12 @@ impl From<Refusal> for Failure {
         };
         match failure.exit {
             Exit::Auth if kind == RefusalKind::Forbidden => {
-                failure.help("use a key that has this right; `headwater access create` makes one")
+                failure.help("use a key that has this permission; `headwater access create` creates one")
             }
-            Exit::Auth => failure.help("give the key with --key-file or HEADWATER_KEY_FILE"),
+            Exit::Auth => failure.help("pass the key with --key-file or HEADWATER_KEY_FILE"),
             Exit::NotRestorable => failure.help("`headwater timeline NAME` shows what can be restored"),
             Exit::Retry => failure.help("run the same command again later"),
-            Exit::Failed => failure.help("the log of the daemon has the details"),
+            Exit::Failed => failure.help("see the daemon's log for details"),
             _ => failure,
         }
     }

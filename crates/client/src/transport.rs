@@ -19,7 +19,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest that any call waits, whatever deadline its caller set.
 const CALL_DEADLINE: Duration = Duration::from_secs(120);
 /// What a node with another cluster key does.
-const KEY_REFUSED: &str = "refuses this node's cluster key: start all daemons with the same --cluster-key";
+const KEY_REFUSED: &str = "rejects this node's cluster key: start all daemons with the same --cluster-key";
 
 /// A client for requests to other daemons. Clones share their state.
 #[derive(Clone)]

@@ -45,7 +45,7 @@ impl Claim {
             let why = match (entry?.file_name().to_str(), is_marked) {
                 // The root of a file system has the first, and a server that has rejected the marker leaves the last.
                 (Some("lost+found"), _) | (Some(STORAGE | "mongod.lock"), true) => continue,
-                (_, true) => "has the files of an unfinished restore; if that no longer runs, delete them",
+                (_, true) => "contains the files of an unfinished restore; if it is no longer running, delete them",
                 (_, false) => "is not empty; choose a new or empty directory",
             };
             return Err(occupied(path, why));

@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
 
     /// The next frame.
     pub fn frame(&mut self) -> Result<Frame> {
-        const DAMAGED: Error = Error::Stream("was damaged on its way");
+        const DAMAGED: Error = Error::Stream("was damaged in transit");
         loop {
             let header = self.bytes(HEADER_BYTES)?;
             let mut fields = &header[..];
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
                 DOCUMENTS => Frame::Documents(Batch { documents, bytes }),
                 END => Frame::End,
                 PAUSE => continue,
-                _ => return Err(Error::Stream("is that of a newer release; upgrade this program")),
+                _ => return Err(Error::Stream("comes from a newer release; upgrade this program")),
             });
         }
     }

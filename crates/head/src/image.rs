@@ -115,7 +115,7 @@ impl Image {
             Ok(FORMAT) => {}
             Ok(other) => {
                 return Err(HeadError::Image(format!(
-                    "another version of Headwater wrote it, in format {other}"
+                    "it has the unsupported format {other}, from another version of Headwater"
                 )));
             }
             Err(_) => return Err(HeadError::Image("it has no format number".to_owned())),

@@ -52,8 +52,8 @@ impl Kv for FlushLimit {
                 Err(_) => {
                     let reason = format!("it did not end within {} seconds", limit.as_secs());
                     exit.exit(ExitReason::Storage(format!(
-                        "the control state in this node's folder cannot be made durable: {reason}. Restart the process; if \
-                         this happens again, check the disk of the folder"
+                        "cannot flush the control state in this node's directory to disk: {reason}. Restart the \
+                         process; if this happens again, check the disk"
                     )));
                     Err(KvError::Failed {
                         during: "flush",

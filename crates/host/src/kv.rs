@@ -62,9 +62,7 @@ pub enum KvError {
         reason: String,
     },
     /// Durable data are missing or were changed.
-    #[error(
-        "the disk in {path} is damaged: {reason}; do not use it any more: move the folder away and join again with an empty one"
-    )]
+    #[error("the local state in {path} is damaged: {reason}; move the directory away, and rejoin with an empty one")]
     Damaged {
         /// The folder.
         path: String,

@@ -241,7 +241,7 @@ async fn a_database_that_does_not_hold_what_was_durable_is_refused_and_says_so()
     assert!(refused.to_string().contains("the last 1 of"), "{refused}");
     std::fs::remove_file(now.path().join("flushed")).unwrap();
     let refused = SledKv::open(now.path(), tasks).err().unwrap();
-    assert!(refused.to_string().contains("move the folder away"), "{refused}");
+    assert!(refused.to_string().contains("move the directory away"), "{refused}");
 }
 
 #[tokio::test]

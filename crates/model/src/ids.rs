@@ -14,7 +14,7 @@ pub const CONFIG_SHARD: &str = "config";
 
 /// A name that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} cannot be a {kind}: use 1 to {max} of the characters a-z A-Z 0-9 . _ -, not beginning with a dot")]
+#[error("{name:?} is not a valid {kind}: use 1 to {max} of the characters a-z A-Z 0-9 . _ -, not beginning with a dot")]
 pub struct InvalidName {
     /// The kind of name that was expected.
     pub kind: &'static str,

@@ -161,8 +161,8 @@ impl FromStr for StoreUri {
             "gs" => google(text).map(StoreUri::Google),
             "az" => azure(text).map(StoreUri::Azure),
             _ => Err(
-                "write file:/path/to/folder, mongodb://host1,host2,host3/database, s3://bucket/prefix, gs://bucket/prefix or \
-                 az://container/prefix"
+                "write file:/path/to/directory, mongodb://host1,host2,host3/database, s3://bucket/prefix, \
+                 gs://bucket/prefix or az://container/prefix"
                     .to_owned(),
             ),
         }
@@ -171,7 +171,7 @@ impl FromStr for StoreUri {
 
 fn file(rest: &str) -> Result<StoreUri, String> {
     match rest.strip_prefix("//").unwrap_or(rest) {
-        "" => Err("the path is missing; write file:/path/to/folder".to_owned()),
+        "" => Err("the path is missing; write file:/path/to/directory".to_owned()),
         path if path.contains("?asOf=") => Err("asOf needs an s3:// bucket with versioning".to_owned()),
         path => Ok(StoreUri::File(path.into())),
     }
@@ -225,7 +225,7 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
 
 fn s3(text: &str) -> Result<S3Store, String> {
     const FORM: &str = "write s3://bucket/prefix?region=…&endpoint=…";
-    const AS_OF: &str = "asOf is a time with its zone, such as 2026-03-01T09:30:00Z";
+    const AS_OF: &str = "asOf must be a time with its zone, such as 2026-03-01T09:30:00Z";
     let (_, authority, path, options) = split(text).ok_or(FORM)?;
     let (key, bucket) = match authority.rsplit_once('@') {
         Some((key, bucket)) => (Some(key), bucket),
@@ -243,7 +243,7 @@ fn s3(text: &str) -> Result<S3Store, String> {
     if let Some(key) = key {
         let (id, secret) = key
             .split_once(':')
-            .ok_or("before the @ goes KEYID:SECRET; better leave it out and use the environment or credentialsFile")?;
+            .ok_or("the credentials before the @ must be KEYID:SECRET; prefer the environment or credentialsFile")?;
         store.key = Some((decoded(id)?, decoded(secret)?));
     }
     for (name, value) in options {
@@ -257,17 +257,17 @@ fn s3(text: &str) -> Result<S3Store, String> {
             ("credentialsFile", _) => store.credentials_file = Some(value.into()),
             ("profile", _) => store.profile = Some(value),
             ("proxy", _) => store.proxy = Some(proxy(value)?),
-            ("pathStyle", _) => return Err("pathStyle is true or false".to_owned()),
+            ("pathStyle", _) => return Err("pathStyle must be true or false".to_owned()),
             ("conditions", _) => store.conditions = conditions(&value)?,
             ("checksum", "crc64nvme") => store.checksum = Some(ChecksumKind::Crc64Nvme),
             ("checksum", "sha256") => store.checksum = Some(ChecksumKind::Sha256),
             ("checksum", "none") => store.checksum = Some(ChecksumKind::None),
             ("asOf", _) => store.as_of = Some(value.parse().map_err(|_| AS_OF)?),
-            ("checksum", _) => return Err("checksum is crc64nvme, sha256 or none".to_owned()),
+            ("checksum", _) => return Err("checksum must be crc64nvme, sha256 or none".to_owned()),
             _ => {
                 return Err(format!(
-                    "unknown option {name:?}; known are region, endpoint, pathStyle, caFile, credentialsFile, profile, \
-                     proxy, conditions, checksum, asOf"
+                    "unknown option {name:?}; supported options are region, endpoint, pathStyle, caFile, \
+                     credentialsFile, profile, proxy, conditions, checksum, asOf"
                 ));
             }
         }
@@ -296,7 +296,8 @@ fn google(text: &str) -> Result<GoogleStore, String> {
             "conditions" => store.conditions = conditions(&value)?,
             _ => {
                 return Err(format!(
-                    "unknown option {name:?}; known are credentialsFile, endpoint, caFile, proxy, conditions"
+                    "unknown option {name:?}; supported options are credentialsFile, endpoint, caFile, proxy, \
+                     conditions"
                 ));
             }
         }
@@ -326,7 +327,8 @@ fn azure(text: &str) -> Result<AzureStore, String> {
             "conditions" => store.conditions = conditions(&value)?,
             _ => {
                 return Err(format!(
-                    "unknown option {name:?}; known are account, keyFile, endpoint, caFile, proxy, conditions"
+                    "unknown option {name:?}; supported options are account, keyFile, endpoint, caFile, proxy, \
+                     conditions"
                 ));
             }
         }
@@ -343,7 +345,7 @@ fn prefix(path: &str) -> Result<String, String> {
     let prefix = path.trim_matches('/');
     match prefix.is_empty() || prefix.split('/').all(is_name) {
         true => Ok(prefix.to_owned()),
-        false => Err("the prefix may hold A-Z a-z 0-9 . _ - and / between its parts only".to_owned()),
+        false => Err("the prefix may contain only A-Z a-z 0-9 . _ - and / as a separator".to_owned()),
     }
 }
 
@@ -356,7 +358,7 @@ fn endpoint(value: &str) -> Result<String, String> {
 
 /// The error does not quote the value, which may contain a password.
 fn proxy(value: String) -> Result<String, String> {
-    const FORM: &str = "write proxy=http://host:port, with user:password@ before the host if the proxy wants them";
+    const FORM: &str = "write proxy=http://host:port, with user:password@ before the host if the proxy requires them";
     let rest = value.strip_prefix("http://").or_else(|| value.strip_prefix("https://"));
     let authority = rest.ok_or(FORM)?.trim_end_matches('/');
     let place = authority.rsplit_once('@').map_or(authority, |(_, place)| place);
@@ -381,7 +383,7 @@ fn conditions(value: &str) -> Result<Conditions, String> {
     match value {
         "required" => Ok(Conditions::Required),
         "warn" => Ok(Conditions::Warn),
-        _ => Err("conditions is required or warn".to_owned()),
+        _ => Err("conditions must be required or warn".to_owned()),
     }
 }
 
@@ -516,7 +518,7 @@ mod tests {
             ("s3://", "the bucket is missing"),
             ("s3://b?colour=red", "unknown option \"colour\""),
             ("s3://b?endpoint=h:9000", "must begin with http"),
-            ("s3://b/a//b", "the prefix may hold"),
+            ("s3://b/a//b", "the prefix may contain only"),
             ("s3://b?proxy=", "write proxy=http://host:port"),
             ("s3://b?proxy=proxy:3128", "write proxy=http://host:port"),
             ("gs://b?proxy=http://h:port", "write proxy=http://host:port"),
@@ -529,7 +531,7 @@ mod tests {
             ("gs://", "the bucket is missing"),
             ("gs://b?region=x", "unknown option \"region\""),
             ("az:///p", "the container is missing"),
-            ("az://c?key=secret", "known are account, keyFile"),
+            ("az://c?key=secret", "supported options are account, keyFile"),
         ] {
             let refused = text.parse::<StoreUri>().unwrap_err();
             assert!(refused.contains(cure), "{text}: {refused}");

@@ -10,13 +10,13 @@ use crate::limits::TEXT_FILE_MAX_BYTES;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     /// Too large for a file that people write.
-    #[error("it has more than {} MiB, which is too much for such a file: is it the right one?", TEXT_FILE_MAX_BYTES >> 20)]
+    #[error("it is larger than the limit of {} MiB: check that it is the right file", TEXT_FILE_MAX_BYTES >> 20)]
     TooLarge,
     /// The line, counted from 1, that has bytes of another encoding.
     #[error("line {0} is neither UTF-8 nor UTF-16: save the file as UTF-8")]
     Encoding(usize),
     /// The line, counted from 1, that has a zero byte.
-    #[error("line {0} holds binary data: is it the right file?")]
+    #[error("line {0} contains binary data: is it the right file?")]
     Binary(usize),
 }
 

@@ -23,7 +23,7 @@ const MILLISECONDS: Kind = Kind::Number(0, i64::MAX);
 /// The driver uses 32-bit counts.
 const COUNT: Kind = Kind::Number(0, u32::MAX as i64);
 const AT_LEAST_ONE: Kind = Kind::Number(1, u32::MAX as i64);
-const OWN_LIMITS: Kind = Kind::Unused("Headwater has its own time limits");
+const OWN_LIMITS: Kind = Kind::Unused("Headwater sets its own timeouts");
 const AS_THEY_ARE: Kind = Kind::Unused("documents are copied as they are");
 const NO_REVOCATION: Kind = Kind::Unused("certificates are not checked for revocation");
 const OTHER_DRIVERS: Kind = Kind::Unused("only other drivers have this option");
@@ -90,7 +90,7 @@ const KNOWN: [(&str, Kind); 53] = [
     ("zlibCompressionLevel", Kind::Number(-1, 9)),
     (
         "gssapiServiceName",
-        Kind::Unused("logins by Kerberos are not supported"),
+        Kind::Unused("Kerberos authentication is not supported"),
     ),
     ("tlsCRLFile", NO_REVOCATION),
 ];
@@ -128,8 +128,8 @@ impl Kind {
             },
             Kind::Number(least, most) => match value.parse::<i64>() {
                 Ok(number) if (least..=most).contains(&number) => Ok(number.to_string()),
-                _ if most == i64::MAX => Err(format!("it must be a whole number from {least} on")),
-                _ => Err(format!("it must be a whole number from {least} to {most}")),
+                _ if most == i64::MAX => Err(format!("it must be an integer of at least {least}")),
+                _ => Err(format!("it must be an integer from {least} to {most}")),
             },
             Kind::OneOf(valid) => match valid.iter().find(|one| one.eq_ignore_ascii_case(value)) {
                 Some(one) => Ok((*one).to_owned()),

@@ -119,7 +119,7 @@ pub fn client(options: ClientOptions) -> Result<Client, String> {
             && file.metadata().is_ok_and(|found| !found.is_file())
         {
             return Err(format!(
-                "{} ({option}) is not a regular file; name a PEM file",
+                "{} ({option}) is not a regular file; specify a PEM file",
                 file.display()
             ));
         }
@@ -183,14 +183,17 @@ mod tests {
             ("mongodb://h/?authMechanism=MONGODB-AWS", "--features aws"),
             #[cfg(feature = "aws")]
             ("mongodb://key@h/?authMechanism=MONGODB-AWS", "needs both keys"),
-            ("mongodb://ann:pw@h/?authMechanism=MONGODB-CR", "leave the option out"),
-            ("mongodb://ann:pw@h/?authMechanism=hush", "known are SCRAM-SHA-256"),
+            ("mongodb://ann:pw@h/?authMechanism=MONGODB-CR", "omit the option"),
+            (
+                "mongodb://ann:pw@h/?authMechanism=hush",
+                "supported mechanisms are SCRAM-SHA-256",
+            ),
             ("mongodb://ann:pw@h/?authMechanism=MONGODB-X509", "takes no password"),
             ("mongodb://h/?authMechanism=plain", "needs a user"),
             ("mongodb://:pw@h/", "the user is missing"),
             ("mongodb://h/?tls=yes", "tls: it must be true or false"),
             ("mongodb://h/?tls=true&ssl=false", "contradict each other"),
-            ("mongodb://a,b/?directConnection=true", "name only one"),
+            ("mongodb://a,b/?directConnection=true", "specify only one"),
         ] {
             let error = check(uri).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hush"), "{uri}: {error}");

@@ -3,9 +3,8 @@
 use crate::options::Options;
 use crate::pieces::Login;
 
-const KNOWN: &str = "known are SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, PLAIN and MONGODB-AWS";
-const INSTEAD: &str =
-    "give the backup a user of its own, with a password (SCRAM-SHA-256) or a certificate (MONGODB-X509)";
+const KNOWN: &str = "supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, PLAIN and MONGODB-AWS";
+const INSTEAD: &str = "create a dedicated backup user, with a password (SCRAM-SHA-256) or a certificate (MONGODB-X509)";
 
 /// The only supported property of a login: the session token that belongs to a temporary AWS key.
 const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN:";
@@ -20,7 +19,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
     if property.is_some_and(|property| !is_aws || !property.starts_with(SESSION_TOKEN) || property.contains(',')) {
         options.values.remove("authmechanismproperties");
         options.remarks.push(format!(
-            "authMechanismProperties is left out: only MONGODB-AWS has a property, {SESSION_TOKEN}TOKEN"
+            "authMechanismProperties is ignored: only MONGODB-AWS has a property, {SESSION_TOKEN}TOKEN"
         ));
     }
     let source = options.values.get("authsource").map(String::as_str);
@@ -40,7 +39,8 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some("MONGODB-X509") if has_password => {
             return Err(
-                "authMechanism=MONGODB-X509 takes no password: the certificate logs in; that of its key is tlsCertificateKeyFilePassword"
+                "authMechanism=MONGODB-X509 takes no password: it authenticates with the certificate; the password of \
+                 the key belongs in tlsCertificateKeyFilePassword"
                     .to_owned(),
             );
         }
@@ -49,9 +49,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some("SCRAM-SHA-1" | "SCRAM-SHA-256" | "PLAIN" | "MONGODB-X509") => {}
         Some("GSSAPI") => {
-            return Err(format!(
-                "authMechanism=GSSAPI, logins by Kerberos, is not supported: {INSTEAD}"
-            ));
+            return Err(format!("authMechanism=GSSAPI (Kerberos) is not supported: {INSTEAD}"));
         }
         Some("MONGODB-OIDC") => return Err(format!("authMechanism=MONGODB-OIDC is not supported: {INSTEAD}")),
         Some("MONGODB-AWS") if !cfg!(feature = "aws") => {
@@ -61,7 +59,8 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some("MONGODB-AWS") if user.is_empty() == has_password => {
             return Err(
-                "authMechanism=MONGODB-AWS needs both keys, ACCESS_KEY:SECRET_KEY@ before the hosts, or neither: then the agent takes those of its environment or machine"
+                "authMechanism=MONGODB-AWS needs both keys, ACCESS_KEY:SECRET_KEY@ before the hosts, or neither: then \
+                 the agent uses the credentials of its environment or machine"
                     .to_owned(),
             );
         }
@@ -70,9 +69,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some("MONGODB-AWS") => {}
         Some("MONGODB-CR") => {
-            return Err(
-                "authMechanism=MONGODB-CR is no longer known to any server since 4.0: leave the option out".to_owned(),
-            );
+            return Err("authMechanism=MONGODB-CR was removed in MongoDB 4.0: omit the option".to_owned());
         }
         Some(_) => return Err(format!("authMechanism is not known: {KNOWN}")),
     }

@@ -90,34 +90,37 @@ fn meaning(said: &str) -> Option<Meaning> {
 fn sentence(meaning: Meaning, address: &str, host: &str) -> String {
     match meaning {
         Meaning::Authority => format!(
-            "the TLS certificate of {address} is that of an authority (CA:TRUE), which a server must not use; make one for the \
-             server, and name server.crt in tlsCAFile: {}",
+            "the TLS certificate of {address} is a CA certificate (CA:TRUE), which a server must not use; create one \
+             for the server, and set tlsCAFile to server.crt: {}",
             certificates::own(host)
         ),
         Meaning::Version => format!(
-            "the TLS certificate of {address} is of version 1, which has no place for the server's name; make one of version 3: {}",
+            "the TLS certificate of {address} is X.509 version 1, which has no subjectAltName; create a version 3 \
+             certificate: {}",
             certificates::signed(host)
         ),
         Meaning::Name => format!(
-            "the TLS certificate of {address} does not name {host} among its alternative names (subjectAltName), and a common name does \
-             not count; use a name that it has, or make one that names {host}: {}",
+            "the TLS certificate of {address} does not name {host} among its alternative names (subjectAltName), and \
+             the common name is ignored; use a name that it has, or create one that names {host}: {}",
             certificates::signed(host)
         ),
         Meaning::Issuer => format!(
-            "the TLS certificate of {address} is signed by an authority that this machine does not trust: name the authority's \
-             certificate by tlsCAFile=/path/to/ca.crt in the connection string"
+            "the TLS certificate of {address} is signed by a certificate authority that this machine does not trust: \
+             set tlsCAFile=/path/to/ca.crt in the connection string"
         ),
         Meaning::Time => format!(
-            "the TLS certificate of {address} is out of date, or a clock is wrong; renew it: {}",
+            "the TLS certificate of {address} is expired or not yet valid, or a clock is wrong; renew it: {}",
             certificates::signed(host)
         ),
         Meaning::WantsTls => format!(
-            "{address} closes the connection at once, as a server that requires TLS does: add tls=true to the connection \
-             string, and tlsCAFile=/path/to/ca.crt if an authority of your own signed its certificate"
+            "{address} closes the connection at once, as a server that requires TLS does: add tls=true to the \
+             connection string, and tlsCAFile=/path/to/ca.crt if a private certificate authority signed its \
+             certificate"
         ),
         Meaning::NoTls => {
             format!(
-                "{address} does not answer with TLS: if it does not use TLS, leave tls=true out of the connection string"
+                "{address} does not answer with TLS: if it does not use TLS, remove tls=true from the connection \
+                 string"
             )
         }
         Meaning::WantsCertificate => format!(
@@ -135,19 +138,21 @@ pub(crate) fn of_files(said: &str, file: Option<&Path>) -> String {
     };
     if said.contains("UnsupportedCertVersion") {
         return format!(
-            "the client's certificate in {file} (tlsCertificateKeyFile) is of version 1, which TLS no longer takes; make one of version 3: {}",
+            "the client's certificate in {file} (tlsCertificateKeyFile) is X.509 version 1, which is not supported; \
+             create a version 3 certificate: {}",
             certificates::client()
         );
     }
     if said.contains("decrypt private key") {
         return format!(
-            "the key in {file} does not open with tlsCertificateKeyFilePassword; write % as %25 and & as %26 in it"
+            "the key in {file} cannot be decrypted with tlsCertificateKeyFilePassword; write % as %25 and & as %26 in \
+             it"
         );
     }
     if said.contains("encrypted private key") {
         return format!(
-            "{file} (tlsCertificateKeyFile) has no key that was encrypted by AES in the form PKCS#8: leave \
-             tlsCertificateKeyFilePassword out if its key has no password, or write the file again: {}",
+            "{file} (tlsCertificateKeyFile) has no AES-encrypted PKCS#8 key: omit tlsCertificateKeyFilePassword if \
+             its key has no password, or convert the file: {}",
             certificates::encrypted(&file.to_string())
         );
     }
@@ -180,15 +185,12 @@ mod tests {
                 "invalid peer certificate: Other(OtherError(CaUsedAsEndEntity))",
                 "subjectAltName=DNS:db1",
             ),
-            ("invalid peer certificate: UnsupportedCertVersion", "is of version 1"),
+            ("invalid peer certificate: UnsupportedCertVersion", "is X.509 version 1"),
             (
                 "invalid peer certificate: certificate not valid for name \"db1\"",
                 "does not name db1",
             ),
-            (
-                "invalid peer certificate: UnknownIssuer",
-                "name the authority's certificate by tlsCAFile=",
-            ),
+            ("invalid peer certificate: UnknownIssuer", "set tlsCAFile="),
             ("unexpected end of file", "add tls=true"),
             (
                 "peer closed connection without sending TLS close_notify: https://docs.rs/rustls",

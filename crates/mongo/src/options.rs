@@ -57,7 +57,7 @@ pub fn choose(pieces: &Pieces<'_>) -> Result<Options, String> {
         let other = others.iter().find(|other| given.values.contains_key(**other));
         if let Some(other) = other.filter(|_| given.values.contains_key(one)) {
             return Err(format!(
-                "{} and {} exclude each other: write one of them",
+                "{} and {} are mutually exclusive: use one of them",
                 written(one),
                 written(other)
             ));
@@ -112,7 +112,7 @@ impl Given {
                 secret = Some(written(&today));
             }
             if known::find(&today).is_none() {
-                remarks.push(format!("{shown} is left out: MongoDB has no such option"));
+                remarks.push(format!("{shown} is ignored: MongoDB has no such option"));
                 continue;
             }
             let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
@@ -125,17 +125,17 @@ impl Given {
                 None => {}
                 Some(other) if today == "tls" && other.eq_ignore_ascii_case(&value) => continue,
                 Some(_) if today == "tls" => {
-                    return Err("tls and ssl contradict each other: write tls alone".to_owned());
+                    return Err("tls and ssl contradict each other: use only tls".to_owned());
                 }
                 Some(_) if today.starts_with("proxy") => return Err(format!("{shown} is given twice")),
                 Some(_) if is_former => {
-                    remarks.push(format!("{name} is left out: {shown} takes its place"));
+                    remarks.push(format!("{name} is ignored: {shown} takes its place"));
                     continue;
                 }
                 Some(_) if by_former_name.contains(&today) => {
-                    remarks.push(format!("a former name of {shown} is left out: {shown} takes its place"));
+                    remarks.push(format!("a former name of {shown} is ignored: {shown} takes its place"));
                 }
-                Some(_) => remarks.push(format!("{shown} is given more than once: the last one counts")),
+                Some(_) => remarks.push(format!("{shown} is given more than once: the last one is used")),
             }
             if is_former {
                 by_former_name.push(today.clone());
@@ -173,7 +173,7 @@ impl Options {
             Kind::Compressors => self.compressors(value),
             Kind::Text if name == "w" && value.parse::<i64>().is_ok_and(|w| !(0..=50).contains(&w)) => {
                 // A replica set has at most fifty members.
-                Err("it must be majority, a number from 0 to 50 or a name of the set's settings".to_owned())
+                Err("it must be majority, a number from 0 to 50 or the name of a custom write concern".to_owned())
             }
             _ => kind.read(value),
         };
@@ -182,7 +182,7 @@ impl Options {
                 self.values.insert(name.to_owned(), value);
             }
             Err(reason) if STRICT.contains(&name) => return Err(format!("{written}: {reason}")),
-            Err(reason) => self.remarks.push(format!("{written} is left out: {reason}")),
+            Err(reason) => self.remarks.push(format!("{written} is ignored: {reason}")),
         }
         Ok(())
     }
@@ -191,7 +191,7 @@ impl Options {
         let asked = value.split(',').map(|name| name.trim().to_lowercase());
         let (known, unknown): (Vec<_>, Vec<_>) = asked.partition(|name| COMPRESSORS.contains(&name.as_str()));
         match (known.is_empty(), unknown.is_empty()) {
-            (true, _) => Err("known are zstd, zlib and snappy".to_owned()),
+            (true, _) => Err("supported compressors are zstd, zlib and snappy".to_owned()),
             (false, true) => Ok(known.join(",")),
             (false, false) => {
                 self.remarks
@@ -213,11 +213,11 @@ impl Options {
         let wrong = [
             (
                 direct && many,
-                "directConnection=true reaches one host: name only one, or leave the option out",
+                "directConnection=true requires a single host: specify only one, or omit the option",
             ),
             (
                 direct && pieces.srv,
-                "directConnection=true does not go with mongodb+srv: write mongodb:// and one host",
+                "directConnection=true cannot be used with mongodb+srv: write mongodb:// and one host",
             ),
             (
                 balanced && many,
@@ -225,21 +225,21 @@ impl Options {
             ),
             (
                 balanced && direct,
-                "loadBalanced=true and directConnection=true exclude each other",
+                "loadBalanced=true and directConnection=true are mutually exclusive",
             ),
-            (balanced && named, "loadBalanced=true and replicaSet exclude each other"),
             (
-                picks && !pieces.srv,
-                "srvMaxHosts goes with mongodb+srv only: leave it out",
+                balanced && named,
+                "loadBalanced=true and replicaSet are mutually exclusive",
             ),
-            (picks && named, "srvMaxHosts and replicaSet exclude each other"),
+            (picks && !pieces.srv, "srvMaxHosts requires mongodb+srv: omit it"),
+            (picks && named, "srvMaxHosts and replicaSet are mutually exclusive"),
             (
                 picks && balanced,
-                "srvMaxHosts and loadBalanced=true exclude each other",
+                "srvMaxHosts and loadBalanced=true are mutually exclusive",
             ),
             (
                 self.values.contains_key("srvservicename") && !pieces.srv,
-                "srvServiceName goes with mongodb+srv only: leave it out",
+                "srvServiceName requires mongodb+srv: omit it",
             ),
         ];
         wrong
@@ -256,7 +256,7 @@ impl Options {
         match needs_host {
             Some(name) if !has("proxyhost") => Err(format!("{} needs proxyHost", written(name))),
             _ if has("proxyusername") != has("proxypassword") => {
-                Err("proxyUsername and proxyPassword go together: write both or neither".to_owned())
+                Err("proxyUsername and proxyPassword require each other: set both or neither".to_owned())
             }
             _ => Ok(()),
         }
@@ -270,7 +270,7 @@ impl Options {
         if self.is("w", "0") && self.is("journal", "true") {
             self.values.remove("w");
             self.remarks
-                .push("w is left out: journal=true asks for an answer, and w=0 for none".to_owned());
+                .push("w is ignored: journal=true requires an acknowledgement, which w=0 disables".to_owned());
         }
         if self.is("tls", "false") {
             let about_tls: Vec<String> = self
@@ -281,7 +281,7 @@ impl Options {
                 .collect();
             for name in about_tls {
                 self.values.remove(&name);
-                self.remarks.push(format!("{} is left out: tls=false", written(&name)));
+                self.remarks.push(format!("{} is ignored: tls=false", written(&name)));
             }
         }
     }

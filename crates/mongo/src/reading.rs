@@ -45,19 +45,20 @@ impl Reading {
             Some("primarypreferred") => reading.mode = Mode::PrimaryPreferred,
             Some("nearest") => reading.mode = Mode::Nearest,
             Some(_) => remarks.push(
-                "readPreference is left out: it must be primary, primaryPreferred, secondary, secondaryPreferred or nearest"
+                "readPreference is ignored: it must be primary, primaryPreferred, secondary, secondaryPreferred or \
+                 nearest"
                     .to_owned(),
             ),
         }
         for set in tags {
             match tag_set(set) {
                 _ if reading.mode == Mode::Primary => {
-                    remarks.push("readPreferenceTags is left out: readPreference=primary leaves no choice".to_owned());
+                    remarks.push("readPreferenceTags is ignored: readPreference=primary does not use tags".to_owned());
                 }
                 Some(set) if !set.is_empty() => reading.tags.push(set),
                 Some(_) => {}
                 None => {
-                    remarks.push("readPreferenceTags is left out: tags are written as name:value,name:value".to_owned())
+                    remarks.push("readPreferenceTags is ignored: tags are written as name:value,name:value".to_owned())
                 }
             }
         }
@@ -70,7 +71,8 @@ impl Reading {
                 reading.staleness = Some(Duration::from_secs(seconds.unsigned_abs()));
             }
             Some(_) => remarks.push(format!(
-                "maxStalenessSeconds is left out: it must be a whole number from {least} on, and readPreference not primary"
+                "maxStalenessSeconds is ignored: it must be an integer of at least {least}, and readPreference must \
+                 not be primary"
             )),
         }
         reading

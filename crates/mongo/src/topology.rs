@@ -31,7 +31,7 @@ fn sentence(dump: &str) -> String {
         ([], Some(set)) => {
             format!("none of the hosts belongs to the replica set {set}; correct replicaSet in the connection string")
         }
-        ([], None) => "the connection string leads to no server".to_owned(),
+        ([], None) => "no server was found for the connection string".to_owned(),
         (servers, set) => {
             let is_silent = servers
                 .iter()

@@ -82,10 +82,10 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
     .await
     .unwrap_err();
     assert!(
-        message.contains(&format!("127.0.0.1:{} is that of an authority", server.port())),
+        message.contains(&format!("127.0.0.1:{} is a CA certificate", server.port())),
         "{message}"
     );
-    let (_, command) = message.split_once("tlsCAFile: ").unwrap();
+    let (_, command) = message.split_once("tlsCAFile to server.crt: ").unwrap();
     shell(files, command).await;
     drop(server);
 
@@ -113,12 +113,12 @@ async fn the_messages_of_tls_faults_lead_to_a_connection() {
     let message = ask(&format!("{trusting}&{}=hu%25sh", own("client.pem")))
         .await
         .unwrap_err();
-    let (_, command) = message.split_once("write the file again: ").unwrap();
+    let (_, command) = message.split_once("convert the file: ").unwrap();
     let typed = "-topk8 -passin pass:hu%sh -passout pass:hu%sh";
     shell(files, &command.replace("-topk8", typed)).await;
     ask(&format!("{trusting}&{}=hu%25sh", own("new.pem"))).await.unwrap();
     let message = ask(&format!("{trusting}&{}=other", own("new.pem"))).await.unwrap_err();
-    assert!(message.contains("new.pem does not open with"), "{message}");
+    assert!(message.contains("new.pem cannot be decrypted with"), "{message}");
 
     // A process reads the machine's list once, so another list needs another process.
     let child = Command::new(std::env::current_exe().unwrap())

@@ -176,11 +176,12 @@ fn why(status: Option<u16>, cause: &str) -> String {
             "check whether the server accepts the addresses in alerts.email and alerts.emailFrom"
         }
         _ if cause.contains("timed out") => {
-            "check host and port in alerts.smtp, and write smtps:// if that port speaks TLS at once"
+            "check host and port in alerts.smtp, and write smtps:// if that port uses implicit TLS"
         }
         _ if cause.contains("corrupt message") => "write smtp:// instead of smtps:// if that port begins without TLS",
         _ if cause.contains("STARTTLS") => {
-            "no password is sent without TLS: write smtps:// and the port that speaks TLS at once, or leave user and password out"
+            "no password is sent without TLS: write smtps:// and the port that uses implicit TLS, or omit the user \
+             and password"
         }
         _ => return with_cure(&cause),
     };
@@ -226,7 +227,7 @@ Cluster: c1
         assert_eq!(written(&begin()), begun);
         let over = written(&end());
         for line in [
-            "Subject: Headwater alert is over: shop/rs0: It ended at",
+            "Subject: Headwater alert resolved: shop/rs0: It ended at",
             "Message-ID: <end.25064160e7359caf748c467778f4c587@example.com>",
             "In-Reply-To: <begin.25064160e7359caf748c467778f4c587@example.com>",
             "References: <begin.25064160e7359caf748c467778f4c587@example.com>",

@@ -66,7 +66,7 @@ fn why(answer: &Answer) -> String {
             "create an incoming webhook for another conversation and set its address in alerts.slack"
         }
         "action_prohibited" | "posting_to_general_channel_denied" => {
-            "an administrator of the Slack workspace must allow it, or take another conversation"
+            "an administrator of the Slack workspace must allow it, or choose another conversation"
         }
         "" => return format!("it answered {}", answer.status),
         _ => return format!("it answered {}, {said}", answer.status),
@@ -89,12 +89,13 @@ mod tests {
         });
         assert_eq!(message(&begin()), expected);
         let expected = json!({
-            "text": "Headwater alert is over: shop/rs0\nIt ended at 2026-11-22T10:40:00Z. It was: no agent &lt;1&gt; &amp; *none*: start `headwater agent`",
+            "text": "Headwater alert resolved: shop/rs0\nIt ended at 2026-11-22T10:40:00Z. It was: no agent &lt;1&gt; \
+                     &amp; *none*: start `headwater agent`",
             "mrkdwn": false,
         });
         assert_eq!(message(&end()), expected);
         let expected = json!({
-            "text": "Headwater test\nthis is a test by `headwater alerts test`, nothing is wrong",
+            "text": "Headwater test\nthis is a test from `headwater alerts test`; no action is needed",
             "mrkdwn": false,
         });
         assert_eq!(message(&test()), expected);

@@ -97,7 +97,7 @@ mod tests {
         let over = format!("It ended at 2026-11-22T10:40:00Z. It was: {what}");
         assert_eq!(
             message(&end()),
-            card("Headwater alert is over: shop/rs0", "Good", &over)
+            card("Headwater alert resolved: shop/rs0", "Good", &over)
         );
     }
 

@@ -53,7 +53,7 @@ pub fn test() -> AlertView {
         kind: TEST.to_owned(),
         state: None,
         subject: "notifications".to_owned(),
-        text: "notifications: this is a test by `headwater alerts test`, nothing is wrong".to_owned(),
+        text: "notifications: this is a test from `headwater alerts test`; no action is needed".to_owned(),
         ..begin()
     }
 }

@@ -21,7 +21,7 @@ pub fn notification(alert: &AlertView) -> Notification {
     let title = match alert.event {
         _ if alert.kind == TEST => "Headwater test".to_owned(),
         AlertEvent::Begin => format!("Headwater alert: {subject}"),
-        AlertEvent::End => format!("Headwater alert is over: {subject}"),
+        AlertEvent::End => format!("Headwater alert resolved: {subject}"),
     };
     let body = match (alert.event, &alert.ended) {
         (AlertEvent::End, Some(ended)) => format!("It ended at {ended}. It was: {what}"),
@@ -65,7 +65,7 @@ mod tests {
         assert_eq!(
             written(end()),
             (
-                "Headwater alert is over: shop/rs0".to_owned(),
+                "Headwater alert resolved: shop/rs0".to_owned(),
                 format!("It ended at 2026-11-22T10:40:00Z. It was: {what}")
             )
         );

@@ -46,16 +46,16 @@ pub enum EntryProblem {
     #[error(transparent)]
     Update(#[from] DiffFault),
     /// An operation that this version does not know.
-    #[error("the unknown kind of operation {0:?}; a newer version of this program may know it")]
+    #[error("the unknown kind of operation {0:?}; a newer version of this program may support it")]
     UnknownOperation(String),
     /// A command that this version does not know.
-    #[error("the unknown command {0:?}; a newer version of this program may know it")]
+    #[error("the unknown command {0:?}; a newer version of this program may support it")]
     UnknownCommand(String),
     /// An `applyOps` that belongs with others in a way that this version does not know.
-    #[error("an applyOps with the unknown multiOpType {0}; a newer version of this program may know it")]
+    #[error("an applyOps with the unknown multiOpType {0}; a newer version of this program may support it")]
     UnknownBatch(i64),
     /// A deletion that names no documents.
-    #[error("documents of {0} were deleted by their place in the server's storage; resync the replica set")]
+    #[error("documents of {0} were deleted by record id; resync the replica set")]
     DeletedByPlace(Namespace),
     /// A command whose documents are not in the oplog.
     #[error("{0:?} adds documents that are not in the oplog; resync the replica set")]

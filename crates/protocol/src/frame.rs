@@ -71,7 +71,7 @@ pub enum FrameError {
     #[error("not a frame: it does not begin with HWF1")]
     Magic,
     /// The frame was written by a newer version.
-    #[error("frame format version {0} is unknown here; upgrade this program")]
+    #[error("frame format version {0} is not supported; upgrade this program")]
     Version(u8),
     /// The frame has another kind than expected.
     #[error("frame of kind {found} where {expected:?} belongs")]
@@ -227,7 +227,7 @@ impl Frame {
             Ok(raw)
         } else {
             Err(FrameError::Payload(format!(
-                "{} bytes where {} were promised",
+                "{} bytes where {} were expected",
                 raw.len(),
                 self.raw_len
             )))

@@ -26,7 +26,7 @@ impl Page {
         let limit = self.limit.unwrap_or(PAGE_DEFAULT_ITEMS);
         if limit > PAGE_MAX_ITEMS {
             return Err(Refusal::invalid(format!(
-                "a page has at most {PAGE_MAX_ITEMS} items, not {limit}; ask for the others with `offset`"
+                "a page has at most {PAGE_MAX_ITEMS} items, not {limit}; request the rest with `offset`"
             )));
         }
         let search = self.search.to_lowercase();

@@ -12,10 +12,7 @@ pub const DBREF_FIELDS: [&[u8]; 3] = [b"$ref", b"$id", b"$db"];
 pub fn parse(path: &[u8]) -> Result<Vec<String>> {
     if path.ends_with(b".") {
         // The server ignores the dot after an array, but not after a document.
-        return Err(unsupported(
-            format!("the final dot of {}", quoted(path)),
-            "leave it out",
-        ));
+        return Err(unsupported(format!("the final dot of {}", quoted(path)), "omit it"));
     }
     let parts = str::from_utf8(path).map_err(|_| BsonFault::Text)?.split('.');
     at_most(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;

@@ -54,10 +54,7 @@ impl Pattern {
         // The first would lift the limits. The second can split a character, after which PCRE's behaviour is undefined.
         let unescaped = source.replace(r"\\", "_");
         if let Some(refused) = ["(*LIMIT_", r"\C"].into_iter().find(|each| unescaped.contains(each)) {
-            return Err(unsupported(
-                format!("{refused} in a regular expression"),
-                "leave it out",
-            ));
+            return Err(unsupported(format!("{refused} in a regular expression"), "omit it"));
         }
         let mut builder = RegexBuilder::new();
         builder
@@ -73,7 +70,7 @@ impl Pattern {
                 b'u' => continue,
                 _ => {
                     return Err(wrong(&format!(
-                        "the flag {} is none of i, m, s, u and x",
+                        "the flag {} is not one of i, m, s, u and x",
                         quoted([*flag])
                     )));
                 }

@@ -97,7 +97,8 @@ pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Source
     }
     for (from, to) in renamed(chosen).iter().filter(|(from, _)| databases.contains(*from)) {
         let remark = format!(
-            "the users and roles of {from} keep their names and their rights on {from}; grant them rights on {to}"
+            "the users and roles of {from} keep their names and their privileges on {from}; grant them privileges on \
+             {to}"
         );
         remarks.push(remark);
     }

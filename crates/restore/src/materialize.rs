@@ -34,10 +34,10 @@ pub use detached::{Detached, Recorder};
 #[derive(Debug, thiserror::Error)]
 pub enum MaterializeFault {
     /// The image shows a state from the middle of an initial sync.
-    #[error("the image at {0} is not consistent and must not be restored; choose a later instant")]
+    #[error("the image at {0} is not consistent and must not be restored; choose a later point in time")]
     Inconsistent(Optime),
     /// The oplog ends before the instant.
-    #[error("the stored oplog ends at {tip}, before {until}; choose an instant up to there")]
+    #[error("the stored oplog ends at {tip}, before {until}; choose an earlier point in time")]
     OplogEnds {
         /// The last stored entry.
         tip: Ts,

@@ -97,7 +97,7 @@ pub struct Row {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SourceFault {
     /// The collection is not in the backup at this instant.
-    #[error("collection {0} is not in the backup at this instant")]
+    #[error("collection {0} is not in the backup at this point in time")]
     Unknown(CollectionUuid),
     /// A stored document is malformed.
     #[error("{namespace} holds a document that cannot be read: {detail}; run `headwater verify data`")]

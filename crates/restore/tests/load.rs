@@ -415,7 +415,7 @@ async fn users_roles_and_settings_come_back_and_those_of_the_target_stay() {
     let done = loaded(&mongod, &source, &chosen, &settings()).await.unwrap();
     assert_eq!(
         done.remarks,
-        ["1 of the users are at the target already and stay as they are"]
+        ["1 of the users already exist at the target and are not changed"]
     );
     let users = mongod.run("shop", doc! { "usersInfo": 1 }).await;
     assert_eq!(users.get_array("users").unwrap().len(), 2);

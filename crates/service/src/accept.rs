@@ -39,7 +39,10 @@ pub(crate) async fn accept(
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
             reject(&mut stream).await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it speaks without TLS"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the client does not use TLS",
+            ));
         }
         tls.accept(stream).await
     };
@@ -54,7 +57,7 @@ pub(crate) async fn accept(
 }
 
 async fn reject(stream: &mut TcpStream) -> io::Result<()> {
-    let message = "this service speaks TLS only: write https:// instead of http://";
+    let message = "this service requires TLS: write https:// instead of http://";
     let body = serde_json::to_string(&Refusal::new(RefusalKind::Invalid, message))?;
     let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
     let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());

@@ -183,7 +183,10 @@ mod tests {
         }
         let refused = permit(&holder(Viewer, &[]), Permission::Restore, Some("shop"));
         let message = refused.err().map(|fault| fault.to_string()).unwrap_or_default();
-        assert_eq!(message, "this key lacks the right to restore: its role is viewer");
+        assert_eq!(
+            message,
+            "permission denied: this key is not allowed to restore: its role is viewer"
+        );
     }
 
     #[test]

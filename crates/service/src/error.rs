@@ -26,7 +26,7 @@ impl ApiError {
     }
 
     pub(crate) fn no_such_place(path: &str) -> Self {
-        let message = format!("there is no endpoint {path}; see the API's table of requests");
+        let message = format!("there is no endpoint {path}; see the API reference");
         ApiError::new(StatusCode::NOT_FOUND, RefusalKind::NotFound, message)
     }
 
@@ -40,22 +40,22 @@ impl ApiError {
     }
 
     pub(crate) fn no_key() -> Self {
-        let message = "a key is needed; send it as Authorization: Bearer KEY";
+        let message = "an API key is required; send it as Authorization: Bearer KEY";
         ApiError::new(StatusCode::UNAUTHORIZED, RefusalKind::Unauthorized, message)
     }
 
     pub(crate) fn unknown_key() -> Self {
-        let message = "this key is not known here; use the contents of the key file of this service";
+        let message = "this API key is unknown or revoked; use a key that this cluster issued";
         ApiError::new(StatusCode::UNAUTHORIZED, RefusalKind::Unauthorized, message)
     }
 
     pub(crate) fn other_role(role: KeyRole, lacks: &str) -> Self {
-        let message = format!("this key lacks the right to {lacks}: its role is {role}");
+        let message = format!("permission denied: this key is not allowed to {lacks}: its role is {role}");
         Refusal::new(RefusalKind::Forbidden, message).into()
     }
 
     pub(crate) fn other_scope(deployment: &str) -> Self {
-        let message = format!("this key is for other deployments, not for {deployment}");
+        let message = format!("permission denied: this key is for other deployments, not for {deployment}");
         Refusal::new(RefusalKind::Forbidden, message).into()
     }
 
@@ -78,7 +78,7 @@ impl ApiError {
     }
 
     pub(crate) fn malformed(error: &dyn fmt::Display) -> Self {
-        let message = format!("the body is not the JSON that this endpoint takes: {error}");
+        let message = format!("the body is not valid JSON for this endpoint: {error}");
         ApiError::new(StatusCode::BAD_REQUEST, RefusalKind::Invalid, message)
     }
 

@@ -25,7 +25,7 @@ impl Permission {
             Permission::Operate => "change backups",
             Permission::Restore => "restore",
             Permission::Administer => "administer keys and nodes",
-            Permission::Ship => "ship as an agent",
+            Permission::Ship => "send data as an agent",
         }
     }
 

@@ -28,7 +28,7 @@ pub enum StoreError {
         detail: String,
     },
     /// An fsync has failed, so the kernel may have dropped a change. The store takes no more writes from this process.
-    #[error("an fsync of the store failed, so it does not take {key}: {detail}")]
+    #[error("an fsync of the store failed, so it does not accept {key}: {detail}")]
     NotDurable {
         /// The object.
         key: String,
@@ -44,7 +44,7 @@ pub enum StoreError {
         detail: String,
     },
     /// The request itself is invalid; retrying does not help.
-    #[error("the store refuses {key:?}: {detail}")]
+    #[error("the store rejects {key:?}: {detail}")]
     Refused {
         /// The object's key, or the string that was given as one.
         key: String,
@@ -60,7 +60,7 @@ pub enum StoreError {
         detail: String,
     },
     /// A higher epoch owns this replica set: the caller must stop writing.
-    #[error("write refused: epoch {ours} is over, epoch {current} owns {key}")]
+    #[error("write rejected: epoch {ours} has ended, epoch {current} owns {key}")]
     Fenced {
         /// The object.
         key: String,
@@ -117,7 +117,7 @@ pub fn check_key(key: &str) -> Result<(), StoreError> {
     } else {
         Err(StoreError::refused(
             key,
-            "a key is parts of A-Z a-z 0-9 . _ - joined by /, none beginning with a dot",
+            "a key must consist of parts of A-Z a-z 0-9 . _ - joined by /, none beginning with a dot",
         ))
     }
 }

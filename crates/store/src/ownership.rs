@@ -140,8 +140,8 @@ pub fn abandoned(cluster: &str) -> StoreError {
     StoreError::refused(
         KEY,
         format!(
-            "the store has backups of cluster {cluster}, although the object that names their cluster is gone: recover them by \
-             `headwater cluster recover`, or give this cluster a store of its own"
+            "the store has backups of cluster {cluster}, although the object that names their cluster is gone: \
+             recover them with `headwater cluster recover`, or give this cluster a store of its own"
         ),
     )
 }
@@ -202,7 +202,8 @@ pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), Store
 /// The error for a store that belongs to another cluster, or that is not in use.
 pub fn another(owner: &str) -> StoreError {
     if is_copy(owner) {
-        let detail = "the store is a second copy: read it with --store, or make it a first store with `headwater cluster recover`";
+        let detail = "the store is a second copy: read it with --store, or make it a primary store with `headwater \
+                      cluster recover`";
         return StoreError::refused(KEY, detail);
     }
     if cluster_of(owner) != owner {
@@ -227,7 +228,7 @@ pub fn unclaimed(cluster: &str) -> StoreError {
     StoreError::refused(
         KEY,
         format!(
-            "the store is empty, but cluster {cluster} already has another one: give the same --store to all its nodes"
+            "the store is empty, but cluster {cluster} already has another one: pass the same --store to all its nodes"
         ),
     )
 }

@@ -31,7 +31,7 @@ pub struct Changes {
     source: Option<Named>,
     #[command(flatten)]
     selection: Selecting,
-    /// At most this many bursts: drops and renames first, then the largest
+    /// Maximum number of bursts of changes to show: drops and renames first, then the largest
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
     #[command(flatten)]
@@ -98,7 +98,7 @@ fn text(bursts: &[Burst]) -> String {
         "collection",
         "fields",
         "session",
-        "instant before",
+        "time before",
         "last change",
     ];
     table(
@@ -143,7 +143,8 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
         // The rows of one shard show only a part of what an undo would select.
         _ if source.member.is_some() => "search the whole deployment to get this command".to_owned(),
         Some(selection) => format!("headwater undo {name} {} --to-uri URI", options(selection)),
-        None => "these changes cannot be told from other traffic; search again with --filter or --fields".to_owned(),
+        None => "these changes cannot be distinguished from other traffic; search again with --filter or --fields"
+            .to_owned(),
     };
     let mut commands = vec![
         ("  look", format!("headwater query {name} {ns} --at {before}")),
@@ -181,7 +182,8 @@ fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
     if let Some(larger) = losses.find(is_suspect).filter(|_| burst.operation != Operation::Drop) {
         let (count, name) = (larger.count, quoted(&larger.namespace));
         let warning = format!(
-            "the {count} steady changes in {name} may be one long statement, and the real mistake; search a longer time to tell"
+            "the {count} steady changes in {name} may be one long statement, and the real mistake; search a longer \
+             time range to check"
         );
         commands.push(("  warning", warning));
     }

@@ -40,13 +40,13 @@ pub struct Diff {
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = second, add = complete::instants())]
     #[arg(default_value = "latest")]
     to: Second,
-    /// Where the daemon reaches the live database [default: HEADWATER_LIVE_URI, or the string of the deployment]
+    /// Connection string that the daemon uses for the live database [default: HEADWATER_LIVE_URI, or the deployment's]
     #[arg(long, value_name = "URI", value_parser = typed::text)]
     to_uri: Option<String>,
-    /// The same from a file, which takes precedence; - for standard input
+    /// Read --to-uri from this file, which takes precedence; - for standard input
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
-    /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
+    /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
     #[arg(long, value_name = "PATTERN")]
     ns: Vec<String>,
     /// Print the documents that differ

@@ -54,13 +54,14 @@ pub struct Open {
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     #[arg(default_value = "latest")]
     at: At,
-    /// Address; any but loopback needs a password and TLS [default: 127.0.0.1:27100, or a free port]
+    /// Address to listen on; a non-loopback address requires a password and TLS [default: 127.0.0.1:27100, or a free
+    /// port]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Require a login with the password in this file
+    /// Require authentication with the password in this file
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// User of that login
+    /// User name for authentication
     #[arg(long, value_name = "NAME", default_value = "headwater", requires = "password_file")]
     user: String,
     /// Require TLS, with this certificate chain in PEM
@@ -69,14 +70,14 @@ pub struct Open {
     /// Private key of the certificate
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// End after this time without a query
+    /// Exit after this time without a query
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = quantity::milliseconds)]
     idle_timeout: u64,
-    /// Serve it from a genuine mongod, which answers every query, on a temporary copy below TMPDIR [default: the mongod in PATH]
+    /// Serve a temporary copy in TMPDIR from a real mongod, which supports every query [default: the mongod in PATH]
     #[arg(long, value_name = "PATH", num_args = 0..=1, default_missing_value = "mongod")]
     #[arg(conflicts_with_all = ["tls_cert", "max_read", "max_time"])]
     mongod: Option<PathBuf>,
-    /// With --mongod: copy only these namespaces: db.coll, db.* or *; may be given several times
+    /// With --mongod: copy only these namespaces: db.coll, db.* or *; may be repeated
     #[arg(long, alias = "ns-include", value_name = "PATTERN", value_parser = pattern, requires = "mongod")]
     ns: Vec<String>,
     #[command(flatten)]
@@ -148,11 +149,11 @@ impl Open {
         match self.listen {
             Some(address) if !address.ip().is_loopback() && self.mongod.is_some() => {
                 let failure = Failure::new(Exit::Usage, "--mongod listens on the loopback interface only");
-                Err(failure.help("leave --listen out, and forward the port with ssh"))
+                Err(failure.help("omit --listen, and forward the port with ssh"))
             }
             Some(address) if !address.ip().is_loopback() && !is_protected => {
-                let message = format!("other machines can reach {address}, so it needs a login and TLS");
-                Err(Failure::new(Exit::Usage, message).help("give --password-file, --tls-cert and --tls-key"))
+                let message = format!("other machines can reach {address}, so it requires authentication and TLS");
+                Err(Failure::new(Exit::Usage, message).help("pass --password-file, --tls-cert and --tls-key"))
             }
             _ if self.idle_timeout < 1000 => Err(Failure::new(Exit::Usage, "--idle-timeout must be a second or more")),
             _ => Ok(()),
@@ -216,7 +217,8 @@ async fn listen(given: Option<SocketAddr>) -> Outcome<(TcpListener, SocketAddr)>
     };
     let bound = bound.and_then(|listener| listener.local_addr().map(|address| (listener, address)));
     bound.map_err(|e| {
-        Failure::new(Exit::Failed, format!("cannot listen on {address}: {e}")).help("give another --listen")
+        Failure::new(Exit::Failed, format!("cannot listen on {address}: {e}"))
+            .help("choose another address with --listen")
     })
 }
 

@@ -51,13 +51,13 @@ pub struct Query {
     /// Fields to return, such as '{total: 1}'
     #[arg(long, value_name = "DOCUMENT")]
     projection: Option<String>,
-    /// Order, such as '{total: -1}' [default: by _id]
+    /// Sort order, such as '{total: -1}' [default: by _id]
     #[arg(long, value_name = "DOCUMENT")]
     sort: Option<String>,
-    /// How strings are compared [default: as in the collection]
+    /// Collation for string comparisons [default: the collection's]
     #[arg(long, value_name = "DOCUMENT")]
     collation: Option<String>,
-    /// At most this many documents [default: 50 in a table, else all]
+    /// Maximum number of documents [default: 50 in a table, else all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     /// Print only the number of documents
@@ -84,7 +84,7 @@ impl Query {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if format == Format::Json && !self.fields.is_empty() {
-            return Err(Failure::new(Exit::Usage, "JSON has no columns for --fields").help("use --projection"));
+            return Err(Failure::new(Exit::Usage, "--fields does not apply to JSON output").help("use --projection"));
         }
         let source = Named::or_only(client, self.source).await?;
         let screen = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
@@ -129,7 +129,7 @@ impl Query {
         }
         if screen == Some(count) {
             answer.facts.remarks.push(format!(
-                "a table ends after {count} documents; give --limit or --output json for more"
+                "the table is limited to {count} documents; pass --limit or --output json for more"
             ));
         }
         answer.facts.report(format);

@@ -39,10 +39,10 @@ pub struct Rewind {
     /// Point in time to return to, as for `headwater restore`
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     to: At,
-    /// Touch only documents that were deleted, updated or inserted since then [default: all three]
+    /// Rewind only documents that were deleted, updated or inserted since then [default: all three]
     #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
     only: Vec<Only>,
-    /// Leave documents alone that changed after this instant, the end of the mistake
+    /// Skip documents that changed after this point in time, usually the end of the mistake
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     keep_newer: Option<At>,
     #[command(flatten)]
@@ -96,8 +96,8 @@ impl Rewind {
         match done.view.refused {
             0 => Ok(()),
             refused => {
-                let failure = Failure::new(Exit::Conflict, format!("the server refused {refused} of the writes"));
-                Err(failure.help("remove the cause and run the command again; it writes only what is left"))
+                let failure = Failure::new(Exit::Conflict, format!("the server rejected {refused} of the writes"));
+                Err(failure.help("fix the cause and run the command again; it writes only what is left"))
             }
         }
     }
@@ -127,7 +127,7 @@ impl Rewind {
         }
         if let (Some(snapshot), Some(from)) = (&view.snapshot, facts.from) {
             let (name, ns, from) = (&self.name, quoted(&self.ns), Ts::from(from));
-            lines.push(("snapshot", format!("{snapshot} has the state before")));
+            lines.push(("snapshot", format!("{snapshot} has the previous state")));
             lines.push((
                 "compare",
                 format!("headwater diff {name} --ns {ns} --from {from} --show"),
@@ -159,7 +159,8 @@ async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Out
 fn interrupted(failure: Failure, view: &RewindView) -> Failure {
     let Some(snapshot) = &view.snapshot else { return failure };
     failure.help(format!(
-        "at least {} of {} writes are done, and snapshot {snapshot} has the state before; run the command again for the rest",
+        "at least {} of {} writes are done, and snapshot {snapshot} has the previous state; run the command again for \
+         the rest",
         view.written,
         writes(view)
     ))
@@ -174,6 +175,6 @@ fn plan_text(view: &RewindView) -> String {
         ("insert", format!("{} deleted since then", view.insert)),
         ("replace", format!("{} updated since then", view.replace)),
         ("delete", format!("{} inserted since then", view.delete)),
-        ("keep", format!("{} left alone by --only or --keep-newer", view.kept)),
+        ("keep", format!("{} skipped by --only or --keep-newer", view.kept)),
     ])
 }

@@ -17,7 +17,7 @@ use crate::cli::restore::instant;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selecting {
-    /// Only these namespaces: db.coll, db.* or *; may be given several times [default: all collections of users]
+    /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
     #[arg(long, value_name = "PATTERN")]
     ns: Vec<String>,
     /// Only these operations
@@ -38,7 +38,7 @@ pub(super) struct Selecting {
     /// Only changes of documents that match this filter afterwards
     #[arg(long, value_name = "DOCUMENT")]
     filter_after: Option<String>,
-    /// Only updates of exactly these paths, or * for whole documents; may be given several times
+    /// Only updates of exactly these paths, or * for whole documents; may be repeated
     #[arg(long, value_name = "PATH[,PATH]")]
     fields: Vec<String>,
     /// Only changes with this session: none (as for updateMany and deleteMany), any, or its UUID

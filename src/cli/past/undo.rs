@@ -46,19 +46,19 @@ pub struct Undo {
     name: DeploymentName,
     #[command(flatten)]
     selection: Selecting,
-    /// Take later changes of this whole number for increments, and keep them; may be given several times
+    /// Treat this integer field as a counter and keep its later increments; may be repeated
     #[arg(long, value_name = "PATH")]
     counter: Vec<String>,
-    /// Leave this field as the source has it; may be given several times
+    /// Keep the current value of this field; may be repeated
     #[arg(long, value_name = "PATH")]
     keep_field: Vec<String>,
-    /// Decide conflicts for the value before the mistake, or for that of the later write
+    /// Resolve conflicts with the value from before the mistake, or with the later write
     #[arg(long, value_name = "VALUE", value_parser = preferences())]
     prefer: Option<Preference>,
-    /// Apply --prefer only to the document with this _id; may be given several times
+    /// Apply --prefer only to the document with this _id; may be repeated
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "prefer")]
     id: Vec<String>,
-    /// Write all conflicts to this file, one JSON document in each line
+    /// Write all conflicts to this file, one JSON document per line
     #[arg(long, value_name = "FILE")]
     conflicts: Option<PathBuf>,
     #[command(flatten)]
@@ -136,11 +136,11 @@ impl Undo {
             return Ok(());
         }
         let message = format!(
-            "everything is taken back except for {}",
+            "everything is reverted except for {}",
             counted(conflicts as usize, "conflict")
         );
         Err(Failure::new(Exit::Incomplete, message).help(format!(
-            "--conflicts FILE lists them, and --prefer, --counter and --keep-field decide those of fields; {}",
+            "--conflicts FILE lists them, and --prefer, --counter and --keep-field resolve field conflicts; {}",
             again(&report.facts)
         )))
     }
@@ -238,7 +238,7 @@ impl Report {
                 format!("{}, of which {} with later changes", documents(view.write), view.merged),
             ),
         });
-        lines.push(("already right", view.already_right.to_string()));
+        lines.push(("already correct", view.already_right.to_string()));
         lines.push(("conflicts", (view.conflicts + view.definition_conflicts).to_string()));
         for ((namespace, kind, path), (count, first)) in &self.groups {
             let kind = json!(kind).as_str().unwrap_or_default().replace('_', " ");

@@ -36,10 +36,10 @@ pub struct Versions {
     /// Value of _id, as in mongosh; a string needs its quotes: '"abc"'
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     id: String,
-    /// Where the search begins; it reads all oplog from there on [default: the oldest snapshot]
+    /// Start of the search; all later oplog is read [default: the oldest snapshot]
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     since: Option<At>,
-    /// Where the search ends [default: latest]
+    /// End of the search [default: latest]
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     until: Option<At>,
     #[command(flatten)]

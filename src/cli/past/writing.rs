@@ -15,14 +15,14 @@ const URI: uri::Names = uri::Names {
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Writing {
-    /// The source, with a user that may write to the collection. Leave the password out to be asked for it
+    /// Connection string of the source, with write permission on the collection. Omit the password to be prompted
     #[arg(long, value_name = "URI", env = URI.variable, hide_env_values = true, value_parser = typed::text)]
     #[arg(required_unless_present = "to_uri_file")]
     to_uri: Option<String>,
-    /// The same from a file, which takes precedence; - for standard input
+    /// Read --to-uri from this file, which takes precedence; - for standard input
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
-    /// Show what would be done, and change nothing
+    /// Show what would be done, without changing anything
     #[arg(long)]
     pub dry_run: bool,
     /// Skip the confirmation

@@ -32,13 +32,13 @@ pub struct History {
     /// Bucket of the backups; with asOf=TIME the list begins at that time
     #[arg(long, value_name = "URI")]
     store: Option<String>,
-    /// Settings file of the daemons, where the bucket and the master keys are named
+    /// Settings file with the daemons' bucket and master keys
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
     /// File with the master keys of that time, if deployments are encrypted
     #[arg(long, value_name = "FILE")]
     master_key_file: Option<String>,
-    /// Number of catalogs, from the newest on
+    /// Maximum number of catalogs to list, newest first
     #[arg(long, value_name = "N", default_value = "20")]
     limit: NonZeroU16,
 }
@@ -55,7 +55,7 @@ impl History {
                 Exit::Usage,
                 format!("Headwater cannot read earlier versions of {}", settings.store),
             );
-            return Err(failure.help("give a bucket with versioning: --store s3://BUCKET/PREFIX"));
+            return Err(failure.help("pass a bucket with versioning: --store s3://BUCKET/PREFIX"));
         };
         let bucket = S3Bucket::connect(place, host).await.map_err(store_fault)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
@@ -101,7 +101,7 @@ pub struct CopyStore {
     /// Settings file that names separate stores of oplog and sync slices, which are copied too
     #[arg(long, value_name = "FILE", env = "HEADWATER_CONFIG", value_parser = typed::path())]
     config: Option<PathBuf>,
-    /// Empty storage of any kind; after an interruption the same command continues
+    /// Empty destination store of any type; rerun the command to resume after an interruption
     #[arg(long, value_name = "URI")]
     to: StoreUri,
     /// Show what would be copied, and copy nothing

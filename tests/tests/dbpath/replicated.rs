@@ -81,7 +81,7 @@ async fn three_members_form_a_set_without_an_initial_sync(release: &str) -> Resu
     let ended = case
         .restore_at("latest", &options.split(' ').collect::<Vec<_>>())
         .await?;
-    says(&ended, 0, &["the members build it", "keep applications away"])?;
+    says(&ended, 0, &["the members build it", "keep applications disconnected"])?;
     let done = json(&ended)?;
     let on_host = |line: &str, number: usize| line.replace("host-0", &format!("host-{number}"));
 
@@ -252,7 +252,7 @@ async fn cluster_comes_back(release: &str, second: &str) -> Result<()> {
     says(
         &headwater.run(restore.split(' ')).await?,
         2,
-        &["no target is named for sh0"],
+        &["no target is specified for sh0"],
     )?;
     for set in &sets[1..] {
         restore += &format!(" --cluster-member {set}={}", address()?);

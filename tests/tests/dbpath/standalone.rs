@@ -27,7 +27,7 @@ async fn every_kind_of_collection_survives_crashes_and_writes(release: &str) -> 
         12,
         &[
             "index words of shop.places: only a server",
-            "the unique index n of later.names rejects no",
+            "the unique index n of later.names is not enforced",
         ],
     )?;
     let done = json(&ended)?;

@@ -37,7 +37,7 @@ async fn the_same_id_on_two_shards_and_an_index_on_one_are_named() -> Result<()>
         ended.code == 12 && [repeat, uneven, "--to-cluster"].iter().all(|text| said.contains(text)),
         "{said}"
     );
-    ensure!(!ended.stdout.contains("the target refused"), "{said}");
+    ensure!(!ended.stdout.contains("the target rejected"), "{said}");
     let data = shown(&target.uri(), &["d.tenants", "d.uneven"]).await?;
     ensure!(counts(&data) == [("d.tenants", 100), ("d.uneven", 100)], "{data:?}");
     ensure!(data["d.uneven"].indexes.contains("on_sh1") && data["d.tenants"].indexes.contains("k_1"));
@@ -147,7 +147,7 @@ async fn a_rename_that_waits_is_whole_and_a_part_that_vanishes_is_an_error() -> 
         );
         let (_, nearest) = ended
             .stderr
-            .split_once("nearest whole instants are")
+            .split_once("nearest complete points in time are")
             .with_context(|| format!("{ended:?}"))?;
         let instants = nearest.split(['(', ')']).skip(1).step_by(2);
         for (at, wanted) in instants.zip([&[("d.plain", 3), ("d.target", 100)][..], &[("d.plain", 3)]]) {

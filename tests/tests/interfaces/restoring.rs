@@ -43,7 +43,7 @@ pub async fn into_directories_and_archives(live: &Live) -> Result<()> {
     live.ends(0, &to_archive).await?;
     ensure!(std::fs::metadata(&archive)?.len() > 1000, "an empty archive");
     let taken = live.ends(5, &to_archive).await?;
-    ensure!(taken.stderr.contains("exists already"), "{taken:?}");
+    ensure!(taken.stderr.contains("already exists"), "{taken:?}");
     let streamed = live
         .ends(0, &["restore", "shop", "--at", "latest", "--to-archive", "-"])
         .await?;

@@ -139,7 +139,7 @@ async fn restores(site: &Site) -> Result<()> {
             .send("restorer", "POST /api/v1/deployments/own/restores", &order)
             .await?;
         ensure!(
-            status == 200 || answer.contains("of own are running already"),
+            status == 200 || answer.contains("of own are already running"),
             "{answer}"
         );
     }

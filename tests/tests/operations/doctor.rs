@@ -70,7 +70,7 @@ async fn faults_of_a_running_installation_are_found() -> Result<()> {
     );
     let strict = headwater.run(["doctor", "--strict"]).await?;
     ensure!(
-        strict.code == 11 && strict.stdout.contains("alerts reach no person"),
+        strict.code == 11 && strict.stdout.contains("nobody is notified of alerts"),
         "{strict:?}"
     );
 
@@ -89,7 +89,7 @@ async fn faults_of_a_running_installation_are_found() -> Result<()> {
     }
     std::fs::write(&probes, "")?;
     let found = doctor(&headwater, &[]).await?;
-    has(&found, "source", Failed, "login")?;
+    has(&found, "source", Failed, "authentication to the source failed")?;
     has(&found, "keys", Failed, "default is encrypted")?;
     has(&found, "keys", Warning, "chmod")?;
     has(&found, "store", Failed, "mounted")?;

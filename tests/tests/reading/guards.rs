@@ -51,7 +51,7 @@ async fn reading_needs_the_right_to_restore_is_audited_and_has_limits() -> Resul
         "diff default --ns shop.orders --from latest",
         &format!("rewind default --ns shop.orders --to latest --to-uri {uri}"),
     ] {
-        refused(headwater, &format!("{line} {operator}"), 6, "right to restore").await?;
+        refused(headwater, &format!("{line} {operator}"), 6, "not allowed to restore").await?;
         refused(headwater, &format!("{line} {stranger}"), 6, "for other deployments").await?;
         ask(headwater, &format!("{line} {restorer}")).await?;
         let entry = ask(headwater, "access log").await?[0].take();
@@ -77,7 +77,7 @@ async fn reading_needs_the_right_to_restore_is_audited_and_has_limits() -> Resul
     for _ in 0..limits::PAST_READS_MAX {
         readers.push(stalled_reader(headwater, "{}", 3600).await?);
     }
-    refused(headwater, one, 75, "requests about the past already").await?;
+    refused(headwater, one, 75, "too many point-in-time requests").await?;
     readers.pop();
     until_free().await?;
     let is_logged = |log: &Value| log.to_string().contains("stopped by its reader").then_some(());
@@ -107,7 +107,7 @@ async fn slow_queries_hold_up_no_snapshot_and_stop_within_a_document() -> Result
     }
     ask(headwater, "snapshot take default --wait").await?;
     let count = "query default shop.orders --count";
-    refused(headwater, count, 75, "requests about the past already").await?;
+    refused(headwater, count, 75, "too many point-in-time requests").await?;
     let until_free = || until("a free place", || async { Ok(text(headwater, count).await.ok()) });
     readers.pop();
     until_free().await?;

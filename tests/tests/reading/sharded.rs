@@ -102,5 +102,5 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
         first.0,
         cluster.config().uri()
     );
-    refused(headwater, &rewind, 5, "name a mongos").await
+    refused(headwater, &rewind, 5, "pass a mongos").await
 }

@@ -81,11 +81,11 @@ async fn each_way_in_which_a_target_turns_a_client_away_has_its_advice() -> Resu
     .await?;
     let unconfigured = case.env.mongod(case.source.spec().mongod.clone()).await?;
     for (uri, advice, wrong) in [
-        (guarded.uri(), "name a user", "give the user"),
-        (login(&guarded, "admin", "reader"), "authSource", "give the user"),
+        (guarded.uri(), "add a user", "grant the user"),
+        (login(&guarded, "admin", "reader"), "authSource", "grant the user"),
         (login(&guarded, "shop", "reader"), "dbOwner on shop", "authSource "),
-        (blocked.uri(), "setUserWriteBlockMode", "give the user"),
-        (unconfigured.uri(), "not a writable primary", "give the user"),
+        (blocked.uri(), "setUserWriteBlockMode", "grant the user"),
+        (unconfigured.uri(), "not a writable primary", "grant the user"),
     ] {
         let ended = case.restore(&["--to-uri", &uri]).await?;
         let error = ended.stderr.split("error: ").nth(1).unwrap_or_default();

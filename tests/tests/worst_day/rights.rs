@@ -64,7 +64,7 @@ async fn without_the_right_to_delete_a_backup_begins_and_goes_on_after_restarts(
 /// Takes a right away from a first start, from a daemon at work, and from its restart.
 async fn is_named_and_passes(denied: &'static str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("do not allow this");
+    env.expect_error("permission denied for the store's credentials");
     let (source, service) = (shop::source(&env).await?, S3::start().await?);
     let (front, is_denied) = denying(&service, denied).await?;
     let store = s3::uri(front.port(), "p");
@@ -74,11 +74,13 @@ async fn is_named_and_passes(denied: &'static str) -> Result<()> {
     let log = first.log("daemon");
     let logged = until("the cause to be logged", || async {
         let text = std::fs::read_to_string(&log).unwrap_or_default();
-        Ok(text.contains("do not allow this").then_some(()))
+        Ok(text
+            .contains("permission denied for the store's credentials")
+            .then_some(()))
     });
     tokio::select! {
         started = first.start_daemon() => {
-            let is_named = started.as_ref().is_err_and(|e| e.to_string().contains("do not allow this"));
+            let is_named = started.as_ref().is_err_and(|e| e.to_string().contains("permission denied for the store's credentials"));
             ensure!(is_named && denied != "list", "{started:?}");
         }
         logged = logged, if denied == "list" => logged?,
@@ -93,7 +95,11 @@ async fn is_named_and_passes(denied: &'static str) -> Result<()> {
     headwater.json(&["snapshot", "take", "default"]).await?;
     let is_named = |status: &Value| {
         let worst = &status["deployments"][0]["troubles"][0];
-        (worst["state"] == "store_unreachable" && worst["reason"].as_str()?.contains("do not allow this")).then_some(())
+        (worst["state"] == "store_unreachable"
+            && worst["reason"]
+                .as_str()?
+                .contains("permission denied for the store's credentials"))
+        .then_some(())
     };
     headwater.until("the store to be named", &["status"], is_named).await?;
     let listed = headwater.run(["snapshot", "list", "--store", &store]).await?;
@@ -102,7 +108,7 @@ async fn is_named_and_passes(denied: &'static str) -> Result<()> {
     headwater.daemon()?.kill()?;
     let mut log = LogWatch::from_now(&headwater.log("daemon"))?;
     let allow = async {
-        let logged = log.until_logged("do not allow this").await;
+        let logged = log.until_logged("permission denied for the store's credentials").await;
         is_denied.store(false, Ordering::SeqCst);
         logged
     };
@@ -159,7 +165,7 @@ const DENIED_FOR: Duration = Duration::from_secs(8);
 #[ignore = "runs every command once for each right"]
 async fn without_a_right_every_command_succeeds_or_names_it() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("do not allow this");
+    env.expect_error("permission denied for the store's credentials");
     let (source, service) = (shop::source(&env).await?, S3::start().await?);
     let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     for denied in ["get", "list", "put", "delete"] {
@@ -191,7 +197,7 @@ async fn without_a_right_every_command_succeeds_or_names_it() -> Result<()> {
             };
             // Only a command that tidies up needs the right to delete.
             let may_fail = denied != "delete" || command.starts_with("groom");
-            let is_named = format!("{ended:?}").contains("do not allow this");
+            let is_named = format!("{ended:?}").contains("permission denied for the store's credentials");
             ensure!(
                 ended.code == 0 || may_fail && is_named,
                 "{command} without {denied}: {ended:?}"

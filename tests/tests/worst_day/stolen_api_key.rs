@@ -24,7 +24,7 @@ async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do(
     let store = service.uri("p");
     let mut first = encrypting(&env).await?.with_deletion_delay("").with_store(&store);
     first.start_daemon().await?;
-    ends(&first, "trash list", 0, "Deletions wait for 7 d").await?;
+    ends(&first, "trash list", 0, "Deletions stay in the trash for 7 d").await?;
     let add = format!("deployment add bank --uri {}", cluster.uri());
     ask(&first, &add).await?;
     first.start_agent().await?;
@@ -97,7 +97,13 @@ async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do(
     for id in ids.iter().rev() {
         ask(&second, &format!("trash restore {id}")).await?;
     }
-    ends(&second, "trash list", 0, "The trash is empty.\nDeletions wait for 7 d").await?;
+    ends(
+        &second,
+        "trash list",
+        0,
+        "The trash is empty.\nDeletions stay in the trash for 7 d",
+    )
+    .await?;
     ends(&second, &format!("snapshot delete before {kept} --yes"), 5, "hold 1").await?;
     ask(
         &second,

@@ -100,7 +100,7 @@ async fn a_backup_returns_and_continues_after_every_name_was_overwritten_and_del
 
     let fresh = format!("file:{}", env.new_folder("copy")?.display());
     let copy = |from: &str| format!("store copy --store {from} --to {fresh}");
-    ends(&rescue, &copy(&reader), 2, "names no time").await?;
+    ends(&rescue, &copy(&reader), 2, "has no time").await?;
     ends(
         &rescue,
         &copy(&format!("{reader}&asOf=2001-01-01T00:00:00Z")),

@@ -231,7 +231,8 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
 
 /// The condition of a deployment that a user stopped.
 pub fn stopped(state: &State, name: &DeploymentName) -> Condition {
-    let reason = format!("it is stopped, and nothing new is backed up: run `headwater deployment restart {name}`");
+    let reason =
+        format!("the backup is stopped, so new writes are not backed up: run `headwater deployment restart {name}`");
     let alert = state.alerts.get(&format!("stopped:{name}"));
     let since_ms = alert
         .filter(|alert| alert.ended_ms.is_none())
@@ -282,13 +283,13 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Trouble
     let what = match (differs(agent), source) {
         (false, None) => return None,
         (true, Some(source)) if !differs(source - agent) => {
-            let others = "those of the source and of the agent";
+            let others = "the clocks of the source and the agent";
             format!("the daemon's clock is {} {} {others}", span(source), side(-source))
         }
         (_, Some(source)) => format!("the source's clock is {} {} the daemon's", span(source), side(source)),
         (true, None) => format!("the agent's clock is {} {} the daemon's", span(agent), side(agent)),
     };
-    let text = format!("{what}: synchronize the clocks by NTP. A time given to `--at` is one of the source's clock");
+    let text = format!("{what}: synchronize the clocks with NTP. `--at` refers to the source's clock");
     Some(Trouble::new("clocks_differ", set.to_string(), &text))
 }
 
@@ -298,8 +299,8 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         .saturating_mul(100)
         .checked_div(directory.total_bytes)?;
     let text = format!(
-        "only {percent} % of the file system of {} are free ({} MiB): add space, or keep less with `headwater schedule set`. \
-         Backups stop when it is full",
+        "only {percent} % of the file system of {} is free ({} MiB): add space, or reduce retention with `headwater \
+         schedule set`. Backups stop when it is full",
         directory.path,
         directory.free_bytes >> 20
     );
@@ -321,8 +322,9 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
 fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Trouble {
     let (seconds, ordinal) = (hold.at.seconds(), hold.at.ordinal());
     let text = format!(
-        "{}. The last instant before is {} ({seconds},{ordinal}); it stays restorable until `headwater hold release {name} {number}`. To \
-         restore it: `headwater restore {name} --at {seconds},{ordinal} --to-uri URI`",
+        "{}. The last point in time before the loss is {} ({seconds},{ordinal}); it stays restorable until `headwater \
+         hold release {name} {number}`. To restore it: `headwater restore {name} --at {seconds},{ordinal} --to-uri \
+         URI`",
         hold.reason.trim_end_matches('.'),
         rfc3339(i64::from(seconds) * 1000),
     );
@@ -339,7 +341,7 @@ fn in_trash(id: u64, entry: &TrashEntry) -> Trouble {
         .as_ref()
         .map(|by| format!(" with the key {} at {}", by.key, rfc3339(by.at_ms)));
     let text = format!(
-        "{}{}. `headwater trash restore {id}` takes that back, and `headwater trash list` shows until when",
+        "{}{}. `headwater trash restore {id}` reverts this; `headwater trash list` shows the deadline",
         entry.item.text(),
         by.unwrap_or_default(),
     );
@@ -378,7 +380,7 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
         ..Trouble::new(
             "copy_behind",
             format!("copy {name}"),
-            &format!("{why}. `headwater status` shows how far the copy reaches"),
+            &format!("{why}. `headwater status` shows the latest point in time in the copy"),
         )
     })
 }
@@ -401,7 +403,7 @@ fn channel_failing(state: &State, now_ms: i64) -> Option<Trouble> {
                 .is_none_or(|ended_ms| now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
     });
     let why = late.find_map(|alert| alert.undelivered.as_ref())?;
-    let text = format!("a notification was not sent: {why}. `headwater alerts test` tries every channel");
+    let text = format!("a notification was not sent: {why}. `headwater alerts test` tests every channel");
     Some(Trouble {
         id: "channel_failing".to_owned(),
         ..Trouble::new("channel_failing", "the channels".to_owned(), &text)
@@ -411,7 +413,8 @@ fn channel_failing(state: &State, now_ms: i64) -> Option<Trouble> {
 fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Trouble> {
     let behind = u64::from(sight.tip_s?.saturating_sub(sight.applied_s?));
     let text = format!(
-        "the newest restorable copy is {} min behind the stored oplog, so that restores take longer: see the daemon's log and load",
+        "the newest restorable copy is {} min behind the stored oplog, so restores take longer: check the daemon's \
+         log and load",
         behind / 60
     );
     (behind > limits.oplog_behind_s.max(HEAD_BEHIND_S)).then(|| Trouble::new("head_behind", set.to_string(), &text))
@@ -553,8 +556,8 @@ pub(super) mod tests {
             (0, Some(7200), "the source's clock is 2 h ahead of the daemon's"),
             (-1, Some(-60), "the source's clock is 60 s behind the daemon's"),
             (600, Some(0), "the agent's clock is 10 min ahead of the daemon's"),
-            (-600, Some(-601), "the daemon's clock is 10 min ahead of those"),
-            (7200, Some(7201), "the daemon's clock is 2 h behind those"),
+            (-600, Some(-601), "the daemon's clock is 10 min ahead of the clocks"),
+            (7200, Some(7201), "the daemon's clock is 2 h behind the clocks"),
         ] {
             let text = text_of(agent, source).unwrap();
             assert!(text.contains(expected), "{text}");

@@ -87,7 +87,7 @@ impl Listing {
         } else {
             let why = match kind {
                 "timeseries" => "it is the view of a time series whose buckets do not exist".to_owned(),
-                kind => format!("this release of Headwater does not know what a {kind} without a UUID is"),
+                kind => format!("this release of Headwater does not support a {kind} without a UUID"),
             };
             self.remarks.left_out(&namespace.to_string(), &why);
         }

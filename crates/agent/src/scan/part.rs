@@ -224,7 +224,7 @@ pub fn unsealable(error: FrameError) -> StreamError {
 pub fn unusable(collection: &str, fault: BsonFault) -> StreamError {
     StreamError::Fault(StreamFault::Refused {
         detail: format!("a document of collection {collection} cannot be backed up: {fault}"),
-        cure: "run the command validate on this collection, and repair or delete the document".to_owned(),
+        cure: "run the validate command on this collection, and repair or delete the document".to_owned(),
     })
 }
 

@@ -50,7 +50,7 @@ impl Remarks {
         let unknown = self.unknown.iter().map(|(what, name)| {
             format!(
                 "collection {name} has {what}, which this release of Headwater does not know: it is backed up, but a \
-                 restore may be refused or leave it out"
+                 restore may fail or skip it"
             )
         });
         self.left_out.iter().cloned().chain(unknown)

@@ -47,9 +47,9 @@ pub(super) fn fault(collection: &str, error: &SourceError) -> StreamFault {
         _ if error.is_rejected() => "remove the query settings that reject it, with removeQuerySettings",
         _ if error.is_overloaded() => "lower the load of the source, or raise its rate limit",
         _ if error.is_place_lost() => {
-            "its documents go faster than they are read: raise --limit-rate, or enlarge it if it is capped"
+            "its documents are deleted faster than they are read: raise --limit-rate, or enlarge it if it is capped"
         }
-        _ => "look into the server's log, and run the command validate on this collection",
+        _ => "check the server's log, and run the validate command on this collection",
     };
     StreamFault::Refused {
         detail,

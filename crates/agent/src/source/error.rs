@@ -21,24 +21,25 @@ pub enum SourceError {
         message: String,
     },
     /// User name and password were rejected.
-    #[error("the source does not accept the login: {0}")]
+    #[error("authentication to the source failed: {0}")]
     Login(String),
     /// The connection string cannot be used.
     #[error("the connection string cannot be used: {0}")]
     Uri(String),
     /// The server is overloaded and refuses work for a while.
-    #[error("the source is overloaded and refuses requests for now: {0}")]
+    #[error("the source is overloaded and rejects requests for now: {0}")]
     Overloaded(String),
     /// No answer, or no connection.
     #[error("{0}")]
     Lost(String),
     /// The primary is needed, and the only server that may be asked is another member.
     #[error(
-        "no primary can be asked: the agent reads only {0}; name the whole replica set with `headwater deployment update`"
+        "cannot reach a primary: the agent reads only {0}; specify the whole replica set with `headwater deployment \
+         update`"
     )]
     NoPrimary(String),
     /// An answer that cannot be interpreted.
-    #[error("the source's answer is not understood: {0}")]
+    #[error("unexpected response from the source: {0}")]
     Answer(String),
 }
 

@@ -14,8 +14,9 @@ const ROLES: [&str; 2] = ["backup", "clusterMonitor"];
 const SHARD_ROLE: &str = "directShardOperations";
 const SHARD_ROLE_SINCE: (u32, u32) = (8, 0);
 /// Atlas takes back what `createUser` and `grantRolesToUser` do.
-const ON_ATLAS: &str = "give the database user the roles backup and clusterMonitor in Atlas itself, not in mongosh; free and \
-                        Flex clusters restrict reads that a backup needs, and Atlas lists no role for reading shards directly";
+const ON_ATLAS: &str = "grant the database user the roles backup and clusterMonitor in Atlas itself, not in mongosh; \
+                        free and Flex clusters restrict reads that a backup needs, and Atlas lists no role for \
+                        reading shards directly";
 
 /// Tries every kind of read that a stream needs. A missing privilege becomes a fault with the command that grants it.
 pub async fn check(node: &Member) -> Result<Option<StreamFault>, SourceError> {
@@ -81,8 +82,8 @@ fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> Strea
     let user = users.ok().and_then(|users| users.first()?.as_document());
     let user = user.and_then(|user| Some((user.get_str("user").ok()?, user.get_str("db").ok()?)));
     let detail = match user {
-        Some((name, db)) => format!("user {name:?} of database {db:?} may not {what}"),
-        None => format!("without a login the agent may not {what}"),
+        Some((name, db)) => format!("user {name:?} of database {db:?} lacks permission to {what}"),
+        None => format!("without authentication the agent lacks permission to {what}"),
     };
     StreamFault::Refused {
         detail,
@@ -134,7 +135,8 @@ mod tests {
                 r#"db.getSiblingDB("admin").grantRolesToUser("ann", [{{ role: "backup", db: "admin" }}, {{ role: "clusterMonitor", db: "admin" }}{third}])"#
             );
             let expected = StreamFault::Refused {
-                detail: r#"user "ann" of database "admin" may not list the collections of database shop"#.to_owned(),
+                detail: r#"user "ann" of database "admin" lacks permission to list the collections of database shop"#
+                    .to_owned(),
                 cure: grant,
             };
             assert_eq!(refused, expected, "{version}");

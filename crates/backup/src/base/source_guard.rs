@@ -12,8 +12,8 @@ const DEFAULT_PORT: &str = "27017";
 
 fn refusal(set: &BackingSet) -> Refusal {
     let message = format!(
-        "replica set {} holds the store of this cluster: what is stored in it would be backed up into itself. Protect it \
-         from a cluster that stores elsewhere",
+        "replica set {} holds the store of this cluster: it would be backed up into itself. Back it up with a cluster \
+         that uses another store",
         set.name
     );
     Refusal::new(RefusalKind::Invalid, message)

@@ -75,7 +75,7 @@ impl Pair {
             .await?
             .first()
         {
-            return Err(StoreError::damaged(&format!("block {id}"), "the first store has lost it").into());
+            return Err(StoreError::damaged(&format!("block {id}"), "the primary store has lost it").into());
         }
         Ok(self
             .copy
@@ -107,7 +107,7 @@ impl Pair {
             }
             tracing::warn!(
                 pack = pack.key,
-                "a pack of a copy is damaged, and is healed from the first store"
+                "a pack of a copy is damaged, and is healed from the primary store"
             );
             let lost = Vec::from_iter(store.repair(&store.plan_repair(&pack.key).await?).await?);
             store.give_up(&store.take_from(self.first.blocks(), &lost).await?);

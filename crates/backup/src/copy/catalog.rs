@@ -85,7 +85,7 @@ pub async fn claim(objects: &dyn Objects, state: &State, had_backups: bool) -> R
             ownership::take_over(objects, &own).await
         }
         _ => Err(rejected(
-            "the store is no copy of this cluster: give the copy an empty store",
+            "the store is not a copy of this cluster: give the copy an empty store",
         )),
     }
 }

@@ -28,7 +28,7 @@ pub fn conditions(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Condition>
 }
 
 fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
-    const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues by itself";
+    const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
     // A daemon of an earlier release cannot read the newer state in the answer of another one.
     let unreachable = match level >= Level::THIRD {
         true => BackupState::StoreUnreachable,
@@ -47,8 +47,8 @@ fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
         StoreTrouble::NotDurable(error) => (
             unreachable,
             format!(
-                "an fsync of the store failed ({error}): check its disk. This daemon acknowledges nothing more, and ends with \
-                 exit code 74"
+                "an fsync of the store failed ({error}): check its disk. This daemon stops acknowledging writes and \
+                 exits with code 74"
             ),
         ),
     }

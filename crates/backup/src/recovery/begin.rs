@@ -35,7 +35,7 @@ pub struct RecoveredCluster {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The disk belongs to a node already.
-    #[error("the folder belongs to a node already: recover into an empty one")]
+    #[error("cannot recover into this directory: it already contains node data. Use an empty directory")]
     Taken,
     /// The disk failed.
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The control state refused a part of the catalog.
-    #[error("the control state refuses {piece}: {why}")]
+    #[error("cannot import {piece} from the recovery catalog: {why}")]
     Refused {
         /// The deployment, replica set or snapshot.
         piece: String,

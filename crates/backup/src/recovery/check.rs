@@ -14,8 +14,8 @@ use super::look::{StoreContents, objects_of, separate_damage};
 
 /// What [`check_store`] leaves unread, for users.
 pub const NOT_READ: [&str; 2] = [
-    "the documents: each of their blocks is in the index of a pack, but a flipped bit in one would not show",
-    "the oplog's entries: a missing or damaged slice among those that are not merged yet would not show",
+    "the documents: each of their blocks is in the index of a pack, but a flipped bit in one would go undetected",
+    "the oplog's entries: a missing or damaged slice among those that are not merged yet would go undetected",
 ];
 
 /// Adds to `found` what images and oplogs lack. It reads the index of every pack and the nodes above the leaves.

@@ -51,7 +51,7 @@ pub(super) fn found(
             head: of_head.is_some(),
             ..damage(
                 DamageKind::Blocks,
-                format!("no pack has some blocks of {first}{others}"),
+                format!("some blocks of {first}{others} are in no pack"),
             )
         };
         all.push((format!("{}blocks", prefix(set)), blocks));
@@ -88,7 +88,7 @@ pub(super) fn described(piece: &CatalogEntry) -> Option<String> {
     let cost = match (damage.oplog, &snapshots[..]) {
         (Some((_, after, until)), _) => format!("; the oplog after {} up to {} is lost", after.ts, until.ts),
         (None, []) => String::new(),
-        (None, snapshots) => format!("; these snapshots are not whole: {}", snapshots.join(", ")),
+        (None, snapshots) => format!("; these snapshots are incomplete: {}", snapshots.join(", ")),
     };
     Some(format!("{object} is damaged: {}{cost}", damage.detail))
 }

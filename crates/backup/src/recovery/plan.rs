@@ -496,7 +496,7 @@ fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, los
         },
         None => {
             losses.push(format!(
-                "no image of {set} meets the stored oplog: it needs a new initial sync"
+                "no image of {set} connects to the stored oplog: it needs a new initial sync"
             ));
             new_incarnation(record, record.incarnation)
         }

@@ -41,7 +41,7 @@ impl ReplicaSetContext {
         };
         if let Err(refusal) = submit(&self.ctx.control, command).await {
             // The agent sends its report again, and an error here would interrupt its stream.
-            tracing::info!(set = %self.id, "a report about the balancer is refused: {}", refusal.message);
+            tracing::info!(set = %self.id, "a report about the balancer is rejected: {}", refusal.message);
         }
         Ok(())
     }

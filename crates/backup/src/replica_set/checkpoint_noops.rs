@@ -48,7 +48,7 @@ impl ReplicaSetContext {
         };
         // The agent sends its report again, and an error here would interrupt its stream.
         if let Err(refusal) = submit(&self.ctx.control, command).await {
-            tracing::info!(set = %self.id, "the oplog entry of a checkpoint is refused: {}", refusal.message);
+            tracing::info!(set = %self.id, "the oplog entry of a checkpoint is rejected: {}", refusal.message);
         }
         Ok(())
     }

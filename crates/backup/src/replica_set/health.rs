@@ -112,7 +112,7 @@ impl HealthInputs<'_> {
                     format!("the agent reads only {member}; check whether that member lags or is delayed")
                 }
                 (true, None) => "check the load and the network of source, agent and daemon".to_owned(),
-                (false, _) => "the store does not take them".to_owned(),
+                (false, _) => "the store does not accept them".to_owned(),
             };
             let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
@@ -149,8 +149,8 @@ impl HealthInputs<'_> {
         }
         let since_ms = i64::from(report.unconfirmed_since()?) * 1000;
         let reason = format!(
-            "no majority of the source's members confirms what was written since {}, so it can still be rolled back and is not \
-             backed up: start the members that are down",
+            "no majority of the source's members has acknowledged the writes since {}, so they can still be rolled \
+             back and are not backed up: start the members that are down",
             rfc3339(since_ms)
         );
         Some(Condition::new(

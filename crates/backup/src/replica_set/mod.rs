@@ -141,7 +141,7 @@ impl ReplicaSetContext {
         match self.epoch {
             Some(epoch) if epoch != record.epoch || record.node != self.ctx.node => {
                 let message = format!(
-                    "{} was given to node {} at epoch {}",
+                    "{} was assigned to node {} at epoch {}",
                     self.id, record.node, record.epoch
                 );
                 Err(Refusal::new(RefusalKind::Unavailable, message))

@@ -31,7 +31,7 @@ impl PastCopy {
     /// Opens the stores, and checks that the new one is empty or has a part of this same copy.
     pub async fn inspect(host: &Host, places: &StoreUris, target: &StoreUri) -> Outcome<PastCopy> {
         let Some(at) = places.blocks.as_of() else {
-            let message = format!("the URI of {} names no time: add asOf=TIME to it", places.blocks);
+            let message = format!("the URI of {} has no time: add asOf=TIME to it", places.blocks);
             return Err(MoveError::Rejected(RefusalKind::Invalid, message, Some(FIND_TIME)));
         };
         let from = open(places, Access::Read, host).await?;
@@ -47,7 +47,7 @@ impl PastCopy {
         if ownership::owner(to.as_ref()).await?.as_ref() != Some(&begun) && !to.list("").await?.is_empty() {
             return Err(conflict(
                 format!("{target} is not empty"),
-                Some("choose an empty place"),
+                Some("choose an empty store"),
             ));
         }
         Ok(PastCopy {

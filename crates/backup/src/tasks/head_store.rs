@@ -257,7 +257,7 @@ impl HeadStore {
         tracing::trace!(target: "mark", "integrity: an image was checked for lost blocks");
         match !Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
             true if record.phase == Phase::Building => Err(Fault::Retry(
-                "blocks of the initial sync are lost; if this error stays, resync this deployment".to_owned(),
+                "blocks of the initial sync are lost; if this error persists, resync this deployment".to_owned(),
             )),
             true => Err(Fault::Retry(
                 "blocks that only the head needed are lost; it is rebuilt from its last image".to_owned(),

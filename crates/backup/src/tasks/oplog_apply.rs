@@ -279,13 +279,13 @@ impl OplogApplyWork {
         let missing = self.head.take_missing();
         if !missing.is_empty() {
             let text = format!(
-                "{} changes met no document; `headwater verify source --full` repairs the backup",
+                "{} changes matched no document; `headwater verify source --full` repairs the backup",
                 missing.len()
             );
             tracing::error!("{text}");
             self.watch.changed_without_oplog(
                 self.recovery_image_at.ts,
-                &format!("{} changes met no document", missing.len()),
+                &format!("{} changes matched no document", missing.len()),
             );
             self.set.live_status.set_missing(text, self.set.ctx.host.clock.now_ms());
         }

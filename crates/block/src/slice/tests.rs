@@ -126,7 +126,7 @@ fn leaves_that_no_tree_could_have_are_refused() {
         )
     };
     let record = |n| (n, order(n).into_bytes());
-    refused(one_leaf(vec![record(2), record(1)]), "no sorted leaf");
+    refused(one_leaf(vec![record(2), record(1)]), "not a sorted leaf");
     refused(one_leaf(vec![(1, record(2).1)]), "key of another");
     refused(one_leaf(vec![(1, record(1).1[..20].to_vec())]), "BSON");
     refused(one_leaf((0..5000).map(record).collect()), "beyond its boundary");

@@ -34,7 +34,7 @@ pub enum Doubt {
     #[error("its keys are too long or too many for one document")]
     Size,
     /// The source should have rejected the document.
-    #[error("a document has arrays or values that such an index does not take")]
+    #[error("a document has arrays or values that such an index does not support")]
     Malformed,
     /// No server can build it either.
     #[error("it is unique, but two documents have the same key")]

@@ -84,7 +84,7 @@ impl<'a> Spec<'a> {
     pub fn pattern(self) -> Result<Pattern, Doubt> {
         let fields = self.fields().map(Field::of).collect::<Result<Vec<_>, _>>()?;
         if field(self.0, "v").and_then(|version| version.number()) != Some(2) {
-            return Err(Doubt::Definition("another version than 2"));
+            return Err(Doubt::Definition("a version other than 2"));
         }
         self.flag("unique")?;
         let filter = field(self.0, "partialFilterExpression");

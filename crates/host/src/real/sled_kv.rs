@@ -87,14 +87,14 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         path: path.display().to_string(),
         reason,
     };
-    let failed = |reason: String| cannot(format!("{reason}; make sure that the folder is writable"));
+    let failed = |reason: String| cannot(format!("{reason}; make sure that the directory is writable"));
     let opened = |error: sled::Error| match error {
         sled::Error::Corruption { .. } => damaged(path, "a checksum does not match"),
         sled::Error::Io(error) if is_locked(&error) => {
-            cannot("another process uses it; is a daemon running with this folder already?".to_owned())
+            cannot("another process uses it; is a daemon already running with this directory?".to_owned())
         }
         sled::Error::Io(error) if is_without_locks(&error) => cannot(format!(
-            "its file system does not support locks ({error}); put the folder on a local disk"
+            "its file system does not support locks ({error}); put the directory on a local disk"
         )),
         other => failed(other.to_string()),
     };
@@ -214,7 +214,7 @@ fn sync_above(parent: &Path) -> io::Result<()> {
                 io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput
             ) =>
         {
-            tracing::debug!(folder = %parent.display(), %error, "a folder cannot be synced");
+            tracing::debug!(folder = %parent.display(), %error, "a directory cannot be synced");
             Ok(())
         }
         synced => synced,

@@ -55,7 +55,7 @@ mod tests {
         assert_eq!(read_pem(&path).unwrap(), b"Soci\xe9t\xe9\n-----BEGIN");
         File::create(&path).unwrap().set_len(1 << 40).unwrap();
         for error in [read_text(&path).unwrap_err(), read_pem(&path).unwrap_err()] {
-            assert!(error.to_string().contains("too much"), "{error}");
+            assert!(error.to_string().contains("larger than the limit"), "{error}");
         }
     }
 }

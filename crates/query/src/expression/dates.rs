@@ -56,7 +56,7 @@ fn time_zone(name: &str) -> Result<TimeZone> {
     let zone = fixed().map(TimeZone::fixed).or_else(named);
     zone.ok_or_else(|| {
         invalid(format!(
-            "{} is no time zone such as \"Europe/Berlin\" or \"+01:00\"",
+            "{} is not a time zone such as \"Europe/Berlin\" or \"+01:00\"",
             quoted(name)
         ))
     })
@@ -179,7 +179,7 @@ pub fn truncate(arguments: &[Value]) -> Result<Value> {
         "month" => day.first_of_month(),
         "quarter" => day.first_of_month().saturating_sub(((day.month() - 1) % 3).months()),
         "year" => day.first_of_year(),
-        _ => return Err(invalid(format!("{} is no unit of time", quoted(unit)))),
+        _ => return Err(invalid(format!("{} is not a unit of time", quoted(unit)))),
     };
     start_of(first).map(Value::date)
 }
@@ -199,5 +199,5 @@ fn weekday(name: &Value) -> Result<i8> {
     let found = days.iter().position(|day| name == *day || name == day[..3]);
     found
         .map(|day| day as i8)
-        .ok_or_else(|| invalid(format!("{} is no day of the week", quoted(name))))
+        .ok_or_else(|| invalid(format!("{} is not a day of the week", quoted(name))))
 }

@@ -257,7 +257,7 @@ fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&
                 quoted(argument.name),
                 quoted(operator.name)
             );
-            return Err(unsupported(what, "leave it out"));
+            return Err(unsupported(what, "omit it"));
         };
         found[place] = Some(argument);
     }
@@ -280,7 +280,7 @@ pub fn variable_name(name: &[u8]) -> Result<Vec<u8>> {
         return Ok(name.to_vec());
     }
     Err(invalid(format!(
-        "the variable {} needs a name of letters, digits and _ that begins with a small letter",
+        "the variable {} needs a name of letters, digits and _ that begins with a lowercase letter",
         quoted(name)
     )))
 }

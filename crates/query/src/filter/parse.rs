@@ -62,7 +62,7 @@ impl<'a> Parser<'a> {
                 b"$nor" => Clause::Nor(self.clauses(field)?),
                 b"$expr" => match &mut self.expressions {
                     Some(parser) => Clause::Expression(parser.expression(field)?, self.context.clone()),
-                    None => return Err(invalid("$expr is about a whole document: move it out of $elemMatch")),
+                    None => return Err(invalid("$expr applies to a whole document: move it out of $elemMatch")),
                 },
                 b"$comment" => continue,
                 b"$alwaysTrue" | b"$alwaysFalse" if value::integer(field) != Some(1) => {
@@ -110,7 +110,7 @@ impl<'a> Parser<'a> {
         match operator.name {
             b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" if operator.kind == kind::REGEX => Err(needs(
                 operator,
-                "a value that is no regular expression; $not negates one",
+                "a value that is not a regular expression; $not negates one",
             )),
             b"$eq" => self.equal(operator),
             b"$ne" => self.equal(operator).map(Condition::negated),
@@ -273,6 +273,6 @@ fn has_operators(value: Element<'_>) -> Result<bool> {
 fn unknown(name: &[u8], place_and_cure: &str) -> QueryError {
     match UNSUPPORTED.iter().find(|known| known.as_bytes() == name) {
         Some(name) => unsupported(format!("the operator {name}"), ON_A_SERVER),
-        None => invalid(format!("{} is no operator for {place_and_cure}", quoted(name))),
+        None => invalid(format!("{} is not an operator for {place_and_cure}", quoted(name))),
     }
 }

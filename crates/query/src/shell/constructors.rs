@@ -38,7 +38,7 @@ pub fn constant(name: &str) -> Result<Bson, String> {
         "Infinity" => Bson::Double(f64::INFINITY),
         "MinKey" => Bson::MinKey,
         "MaxKey" => Bson::MaxKey,
-        _ => return Err(format!("{} is no value: put a string in quotes", quoted(name))),
+        _ => return Err(format!("{} is not a value: put a string in quotes", quoted(name))),
     })
 }
 

@@ -65,14 +65,19 @@ impl Reader<'_> {
     pub(super) fn number(&mut self) -> Result<Bson> {
         let start = self.at;
         let text = self.take_while(|character| is_in_name(character) || matches!(character, '+' | '-'));
-        number(text).ok_or_else(|| self.error(start, format!("{} is no number: put a string in quotes", quoted(text))))
+        number(text).ok_or_else(|| {
+            self.error(
+                start,
+                format!("{} is not a number: put a string in quotes", quoted(text)),
+            )
+        })
     }
 
     pub(super) fn regex(&mut self) -> Result<Bson> {
         let start = self.at;
         self.take();
         if self.rest().starts_with('*') {
-            return Err(self.error(start, "the comment has no end"));
+            return Err(self.error(start, "the comment is not closed"));
         }
         let mut in_class = false;
         loop {

@@ -131,7 +131,12 @@ impl<'a> Contents<'a> {
             };
             match self.collections.entry(name.clone()).or_insert_with(new) {
                 (_, Documents::Made(made)) => made.push(encoded(name, &row)?),
-                _ => return Err(malformed(name, "a restored collection has this name of the server")),
+                _ => {
+                    return Err(malformed(
+                        name,
+                        "a restored collection has this name, which the server reserves",
+                    ));
+                }
             }
         }
         Ok(())

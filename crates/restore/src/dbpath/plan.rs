@@ -21,7 +21,7 @@ pub fn check(topology: &Topology) -> Result<(), String> {
         Topology::Cluster(cluster) => match &cluster.only {
             Some(only) if !cluster.hosts.contains_key(only) => {
                 return Err(format!(
-                    "{only:?} is none of the members that have hosts; name one of those"
+                    "{only:?} is not a member with hosts; specify one that has hosts"
                 ));
             }
             _ => cluster.hosts.iter().collect(),
@@ -31,7 +31,7 @@ pub fn check(topology: &Topology) -> Result<(), String> {
     for (name, hosts) in sets {
         if !is_name(name) {
             return Err(format!(
-                "{name:?} cannot name a replica set; use letters, digits and -_."
+                "{name:?} is not a valid replica set name; use letters, digits and -_."
             ));
         }
         if !(1..=REPLICA_SET_MEMBERS_MAX).contains(&hosts.len()) {
@@ -41,7 +41,7 @@ pub fn check(topology: &Topology) -> Result<(), String> {
         }
         for host in hosts {
             if !is_address(host) {
-                return Err(format!("{host:?} is no address of a member; write HOST:PORT"));
+                return Err(format!("{host:?} is not a valid member address; write HOST:PORT"));
             }
             if !seen.insert(host.to_lowercase()) {
                 return Err(format!("{host} is named twice; give each member its own host or port"));
@@ -117,7 +117,7 @@ mod tests {
     fn a_configuration_that_servers_would_reject_is_rejected_first() {
         for (name, hosts, error) in [
             ("rs-0", "db1.example:1 10.0.0.1:2 [fd00::1]:3", ""),
-            ("../rs", "a:1", "cannot name"),
+            ("../rs", "a:1", "not a valid replica set name"),
             ("rs", "", "needs 1 to 50"),
             ("rs", "a:70000", "HOST:PORT"),
             ("rs", "mongodb://a:1", "HOST:PORT"),

@@ -24,10 +24,10 @@ const BUFFER: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryFault {
     /// A file or directory with this name exists.
-    #[error("{0} exists already: choose another name, or remove it")]
+    #[error("{0} already exists: choose another name, or remove it")]
     Exists(PathBuf),
     /// The directory cannot be replaced by a new one.
-    #[error("{path} is {what}: name a new directory inside it, such as {}", path.join("dump").display())]
+    #[error("{path} is {what}: specify a new directory inside it, such as {}", path.join("dump").display())]
     Fixed {
         /// The directory.
         path: PathBuf,
@@ -46,7 +46,7 @@ pub enum DirectoryFault {
         path: PathBuf,
     },
     /// The name of the database cannot be that of a folder.
-    #[error("{0:?} cannot be a folder's name; rename the database")]
+    #[error("{0:?} is not a valid directory name; rename the database")]
     Database(String),
     /// The file system failed.
     #[error("{path} cannot be written: {source}")]

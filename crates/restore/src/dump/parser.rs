@@ -279,7 +279,7 @@ impl ArchiveParser {
         let n = self.by_name.get(&name).copied();
         let n = n.ok_or_else(|| self.malformed(format!("{name} was not announced")))?;
         if self.entries[n].ended {
-            return Err(self.malformed(format!("{name} goes on after its end")));
+            return Err(self.malformed(format!("{name} continues after its end")));
         }
         match (end, crc) {
             (RawBsonRef::Boolean(false), RawBsonRef::Int64(_)) => Ok(State::Segment(n)),
@@ -323,6 +323,6 @@ impl ArchiveParser {
     }
 
     fn text<'d>(&self, value: RawBsonRef<'d>) -> Result<&'d str, ArchiveFault> {
-        value.as_str().ok_or_else(|| self.malformed("a value is no string"))
+        value.as_str().ok_or_else(|| self.malformed("a value is not a string"))
     }
 }

@@ -320,7 +320,7 @@ fn a_directory_that_no_new_one_can_replace_is_refused_before_anything_is_written
     for fixed in [".", "..", "/", "new/.."] {
         let refused = check_root(fixed.as_ref()).unwrap_err();
         assert!(
-            refused.to_string().contains("name a new directory inside it"),
+            refused.to_string().contains("specify a new directory inside it"),
             "{refused}"
         );
     }

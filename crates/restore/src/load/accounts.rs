@@ -60,7 +60,7 @@ impl Load<'_> {
             if new.len() < accounts.len() {
                 let kept = accounts.len() - new.len();
                 self.ledger.add_remark(format!(
-                    "{kept} of the {}s are at the target already and stay as they are",
+                    "{kept} of the {}s already exist at the target and are not changed",
                     way.name
                 ));
             }
@@ -121,7 +121,7 @@ impl Load<'_> {
         for account in accounts.iter().filter_map(|account| identity(way, account)) {
             if !there.contains(&account) {
                 let (db, name) = account;
-                let why = "the target did not take it; its log says why";
+                let why = "the target rejected it; see its log for the cause";
                 self.ledger
                     .leave_out(format!("{} {db}.{name}", way.name), why.to_owned());
             }

@@ -6,9 +6,9 @@ use crate::naming::BUCKETS;
 /// For a login that the target rejects.
 pub(super) const WRONG_LOGIN: &str = "check the user name, the password and authSource in the target's address";
 /// For the commands that change settings of the server.
-pub(super) const SETTINGS: &str = "give the user the role clusterManager on admin, or leave the settings out";
+pub(super) const SETTINGS: &str = "grant the user the role clusterManager on admin, or leave the settings out";
 /// For users and roles.
-pub(super) const ACCOUNTS: &str = "give the user the role restore on admin, or leave the accounts out";
+pub(super) const ACCOUNTS: &str = "grant the user the role restore on admin, or leave the accounts out";
 /// Atlas lists neither `restore` nor `dbOwner`.
 const EVERYWHERE: &str =
     "the roles restore and readWriteAnyDatabase on admin (on Atlas: readWriteAnyDatabase and dbAdminAnyDatabase)";
@@ -16,16 +16,16 @@ const EVERYWHERE: &str =
 /// For rights on the collections of a database.
 pub(super) fn database(db: &str) -> String {
     match db {
-        "" | "admin" | "config" => format!("give the user {EVERYWHERE}"),
-        db => format!("give the user the role dbOwner on {db}, or {EVERYWHERE}"),
+        "" | "admin" | "config" => format!("grant the user {EVERYWHERE}"),
+        db => format!("grant the user the role dbOwner on {db}, or {EVERYWHERE}"),
     }
 }
 
 /// For rights on the buckets of time series, which no built-in role of one database has.
 pub(super) fn buckets(db: &str) -> String {
     format!(
-        "give the user a role of admin with find, insert, listIndexes, createIndex and dropCollection on the resource \
-         {{ db: \"{db}\", system_buckets: \"\" }}, or {EVERYWHERE}"
+        "grant the user a role of admin with find, insert, listIndexes, createIndex and dropCollection on the \
+         resource {{ db: \"{db}\", system_buckets: \"\" }}, or {EVERYWHERE}"
     )
 }
 
@@ -37,9 +37,9 @@ pub(super) fn unauthorized(message: &str, has_login: bool) -> String {
         .and_then(|rest| rest.split(' ').next());
     let mentions = |words: &[&str]| words.iter().any(|word| message.contains(word));
     if !has_login {
-        "it requires a login: name a user in its address".to_owned()
+        "it requires authentication: add a user to its connection string".to_owned()
     } else if mentions(&["directShardOperations", "sharded cluster improperly"]) {
-        "give the user the role directShardOperations on admin".to_owned()
+        "grant the user the role directShardOperations on admin".to_owned()
     } else if mentions(&["{ setDefaultRWConcern", "{ setClusterParameter", "{ setQuerySettings"]) {
         SETTINGS.to_owned()
     } else if mentions(&["{ usersInfo", "{ rolesInfo", "{ _mergeAuthzCollections"]) {
@@ -80,7 +80,7 @@ mod tests {
         ] {
             let message = format!("not authorized on {command}");
             assert!(unauthorized(&message, true).contains(expected), "{command}");
-            assert!(unauthorized(&message, false).contains("name a user"));
+            assert!(unauthorized(&message, false).contains("add a user"));
         }
     }
 }

@@ -84,7 +84,7 @@ pub(crate) fn making(item: &Item, at: &Namespace, features: Features) -> CreateP
     };
 
     if data.options.get_bool("recordPreImages").is_ok_and(|is_on| is_on) && !options.contains_key("recordPreImages") {
-        let why = "the target does not know it; run collMod with changeStreamPreAndPostImages: { enabled: true }";
+        let why = "the target does not support it; run collMod with changeStreamPreAndPostImages: { enabled: true }";
         making
             .left_out
             .push((format!("recordPreImages of {to}"), why.to_owned()));

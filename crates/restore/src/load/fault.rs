@@ -32,7 +32,7 @@ pub enum LoadFault {
         advice: String,
     },
     /// The target is not suitable.
-    #[error("the target {target} cannot take a restore: {why}")]
+    #[error("cannot restore to the target {target}: {why}")]
     Unfit {
         /// The target, without secrets.
         target: String,
@@ -40,7 +40,7 @@ pub enum LoadFault {
         why: String,
     },
     /// Collections exist at the target already.
-    #[error("{} at the target already: {}; restore under other names with --ns-rename, or replace them with --drop", count(.names), cite(.names))]
+    #[error("{} already at the target: {}; restore under other names with --ns-rename, or replace them with --drop", count(.names), cite(.names))]
     Exists {
         /// Their names.
         names: Vec<Namespace>,
@@ -55,7 +55,7 @@ pub enum LoadFault {
         what: String,
     },
     /// The server refuses something permanently.
-    #[error("the target refused {what}: {detail}")]
+    #[error("the target rejected {what}: {detail}")]
     Refused {
         /// The command or the collection.
         what: String,
@@ -63,7 +63,7 @@ pub enum LoadFault {
         detail: String,
     },
     /// The server refuses a definition. It can be left out, and the restore continues.
-    #[error("the target refused {what}: {detail}")]
+    #[error("the target rejected {what}: {detail}")]
     Definition {
         /// The definition.
         what: String,

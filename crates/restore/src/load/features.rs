@@ -87,7 +87,8 @@ impl Features {
     pub fn untested(self) -> Option<String> {
         let (major, minor) = self.program;
         let remark = format!(
-            "the target runs MongoDB {major}.{minor}: what a restore must observe there is known from the server's source, not tested"
+            "the target runs MongoDB {major}.{minor}: support for this version is based on the server's source code \
+             and is not tested"
         );
         (self.program > NEWEST_TESTED).then_some(remark)
     }
@@ -104,7 +105,9 @@ impl Features {
                 ("timeseries", Bson::Document(series)) => Bson::Document(self.bucketing(series)),
                 _ => match self.replacement(name, value) {
                     Some(instead) => {
-                        remarks.push(format!("{to} gets {name} {instead}: the target does not know {value}"));
+                        remarks.push(format!(
+                            "{to} gets {name} {instead}: the target does not support {value}"
+                        ));
                         Bson::from(instead)
                     }
                     None => value.clone(),

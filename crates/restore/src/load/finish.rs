@@ -155,7 +155,7 @@ impl Load<'_> {
 
     fn report(&self, of: &str, changed: &[String]) {
         if !changed.is_empty() {
-            let why = "the target has another definition than the backup".to_owned();
+            let why = "the target's definition differs from the backup's".to_owned();
             self.ledger.leave_out(format!("{} of {of}", changed.join(", ")), why);
         }
     }

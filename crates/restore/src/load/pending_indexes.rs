@@ -22,7 +22,7 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
             return Err(LoadFault::Unfit {
                 target: target.shown().to_owned(),
                 why: format!(
-                    "it lacks the restored {}; name the server that runs on the directory",
+                    "it lacks the restored {}; specify the server that runs on the directory",
                     item.to
                 ),
             });
@@ -31,7 +31,7 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
     if !about.sharded && !runs_on_written_directory(target).await? {
         return Err(LoadFault::Unfit {
             target: target.shown().to_owned(),
-            why: "it runs on no restored directory, and may be the source; name the new server".to_owned(),
+            why: "it does not run on a restored directory, and may be the source; specify the new server".to_owned(),
         });
     }
     let mut left_out = Vec::new();

@@ -61,10 +61,10 @@ pub async fn predict_faults(
     }
     spelt_otherwise(target, &databases, &mut foreseen).await?;
     let unchecked = [
-        ("whether the target takes every index and validator", true),
+        ("whether the target accepts every index and validator", true),
         ("whether its disk has enough space", survey.free_bytes.is_none()),
         (
-            "its feature compatibility version: its user may not read that",
+            "its feature compatibility version: its user lacks permission to read it",
             survey.about.fcv.is_empty(),
         ),
     ];
@@ -81,7 +81,8 @@ async fn spelt_otherwise(
 ) -> Result<(), LoadFault> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
     let Some(reply) = target.ask("admin", &list).await? else {
-        let remark = "whether the target has databases whose names differ by case only: its user may not list them";
+        let remark =
+            "whether the target has databases whose names differ by case only: its user lacks permission to list them";
         foreseen.unchecked.push(remark.to_owned());
         return Ok(());
     };
@@ -95,8 +96,8 @@ async fn spelt_otherwise(
             return Err(LoadFault::Unfit {
                 target: target.shown().to_owned(),
                 why: format!(
-                    "it has a database {there}, and no server takes {db} beside it; restore with --ns-rename '{db}.*={there}.*', or \
-                     under another name"
+                    "it has a database {there}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
+                     '{db}.*={there}.*', or under another name"
                 ),
             });
         }

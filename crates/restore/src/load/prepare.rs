@@ -130,12 +130,12 @@ fn check_target(about: &TargetInfo, needed: &str, chosen: &Chosen, settings: &Se
     let member = cluster_member(about).filter(|_| !settings.keep_uuids);
     if let Some(member) = member {
         return Some(format!(
-            "it is {member}, which only a mongos may write to; name a replica set of its own, make a new \
-             cluster with --to-cluster, or {THROUGH_A_MONGOS}"
+            "it is {member}, which only a mongos may write to; specify a separate replica set, create a new cluster \
+             with --to-cluster, or {THROUGH_A_MONGOS}"
         ));
     }
     if !about.writable {
-        return Some("it is not a writable primary; name all members of the replica set, or the primary".to_owned());
+        return Some("it is not a writable primary; specify all members of the replica set, or the primary".to_owned());
     }
     if let Some(host) = settings.source_hosts.iter().find(|host| about.hosts.contains(*host)) {
         return Some(format!(

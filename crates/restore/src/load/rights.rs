@@ -94,7 +94,7 @@ impl Rights {
             .map(|((place, _), actions)| format!("{} in {place}", Vec::from_iter(actions.clone()).join(", ")));
         Err(LoadFault::Unauthorized {
             what: places.collect::<Vec<_>>().join("; "),
-            detail: "the user of the connection string has no such right".to_owned(),
+            detail: "the user of the connection string lacks this permission".to_owned(),
             advice: advice.clone(),
         })
     }

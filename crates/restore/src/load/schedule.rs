@@ -124,14 +124,14 @@ fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String>
     } else if is_fixed || to.coll.starts_with("system.") {
         return Some("the target cannot rename such a collection".to_owned());
     } else if is_guarded && !survey.rights.may_rename_guarded() {
-        "give the user the role restore on admin".to_owned()
+        "grant the user the role restore on admin".to_owned()
     } else {
         let lacking = Vec::from_iter(
             survey
                 .rights
                 .lacks_to_replace(item, &making(item, &aside(to), features)),
         );
-        (!lacking.is_empty()).then(|| format!("give the user {} on {}", lacking.join(", "), to.db))?
+        (!lacking.is_empty()).then(|| format!("grant the user {} on {}", lacking.join(", "), to.db))?
     };
     Some(format!("to prevent that, {cure}"))
 }

@@ -146,7 +146,7 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
         let command = upsert(PARAMETERS, row);
         for member in members.iter().filter(|_| !INTERNAL.contains(&id.as_str())) {
             let why = match rejection(member, "config", &command).await {
-                Err(LoadFault::Unauthorized { .. }) => Some("the user may not write it".to_owned()),
+                Err(LoadFault::Unauthorized { .. }) => Some("the user lacks permission to write it".to_owned()),
                 other => other?,
             };
             if let Some(why) = why {

@@ -381,7 +381,7 @@ impl Target {
             // The server did answer, although the driver cannot read it.
             _ if is_unreadable(error) => LoadFault::Refused {
                 what: what.to_owned(),
-                detail: "several documents have one key, or it gives another reason that is no valid text".to_owned(),
+                detail: "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
             },
             _ => LoadFault::Unreachable {
                 target: self.shown.clone(),
@@ -515,8 +515,8 @@ fn lacks_majority(reply: &Document) -> bool {
 
 fn no_majority(detail: &str) -> String {
     format!(
-        "no majority of its members confirmed a write within {} seconds ({detail}): start the members that are down, or \
-         wait until they caught up",
+        "no majority of its members confirmed a write within {} seconds ({detail}): start the members that are down, \
+         or wait until they catch up",
         MAJORITY_WITHIN.as_secs()
     )
 }

@@ -362,10 +362,10 @@ fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingFault> {
         return refuse("a collection name must not contain $ or begin with a dot");
     }
     if to.coll.starts_with("system.") && from.coll != to.coll {
-        return refuse("names that begin with system. belong to the server");
+        return refuse("names that begin with system. are reserved by the server");
     }
     if matches!(to.db.as_str(), "local" | "config") && from.db != to.db {
-        return refuse("databases local and config belong to the server");
+        return refuse("databases local and config are reserved by the server");
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ pub enum NamingFault {
         to: String,
     },
     /// A pattern matches nothing. It is probably a typing error.
-    #[error("{pattern:?} matches nothing that is restored; there are, among others: {known}")]
+    #[error("{pattern:?} matches nothing that is restored; available namespaces include: {known}")]
     NothingMatches {
         /// The pattern.
         pattern: String,
@@ -87,7 +87,7 @@ pub enum NamingFault {
         why: &'static str,
     },
     /// A view and the collection that it reads would be in different databases.
-    #[error("view {view} reads {reads}, which would land in database {db}; rename both into one database")]
+    #[error("view {view} reads {reads}, which would be restored to database {db}; rename both into one database")]
     ViewTorn {
         /// The view, by its name in the backup.
         view: String,

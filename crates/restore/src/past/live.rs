@@ -70,8 +70,8 @@ impl LiveDatabase {
         };
         let is_router = live.hello().await?.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
         let cure = match (is_cluster, is_router) {
-            (true, false) => "is no router of a sharded cluster; name a mongos in --to-uri",
-            (false, true) => "is a router, and one replica set is read; give its address in --to-uri",
+            (true, false) => "is not a router of a sharded cluster; pass a mongos in --to-uri",
+            (false, true) => "is a router, and one replica set is read; pass its address in --to-uri",
             _ => return Ok(live),
         };
         Err(Refusal::new(
@@ -108,7 +108,7 @@ impl LiveDatabase {
                 .and_then(|last| last.get_document("opTime")?.get_timestamp("ts"))
         };
         last.map(Ts::from).map_err(|_| {
-            let message = "the server at --to-uri is no member of a replica set; give the address of the source";
+            let message = "the server at --to-uri is not a member of a replica set; pass the address of the source";
             Refusal::new(RefusalKind::Conflict, message)
         })
     }
@@ -193,8 +193,9 @@ impl LiveDatabase {
             // The advice of a load names roles that a reader does not need.
             LoadFault::Unauthorized { what, detail, .. } => {
                 let role = self.role;
-                let message =
-                    format!("the server does not allow {what}: {detail}; name a user with the role {role} in --to-uri");
+                let message = format!(
+                    "the server does not allow {what}: {detail}; specify a user with the role {role} in --to-uri"
+                );
                 Refusal::new(RefusalKind::Conflict, message)
             }
             other => Refusal::new(RefusalKind::Conflict, other.to_string()),

@@ -98,7 +98,8 @@ impl Lines {
 
 /// Parses the name of one collection.
 pub fn namespace(text: &str) -> Result<Namespace, Refusal> {
-    Namespace::parse(text).ok_or_else(|| Refusal::invalid(format!("{text:?} names no collection; write db.collection")))
+    Namespace::parse(text)
+        .ok_or_else(|| Refusal::invalid(format!("{text:?} is not a collection name; write db.collection")))
 }
 
 /// The keys of all documents that can match, if a filter names a few values of `_id`.

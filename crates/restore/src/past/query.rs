@@ -66,7 +66,7 @@ impl Query {
                 Collation::parse(RawDocument::from_bytes(spec).map_err(Refusal::internal)?).map_err(|error| {
                     let name = &self.namespace;
                     Refusal::invalid(format!(
-                        "the collation of {name} cannot be used: {error}; give another one with --collation"
+                        "the collation of {name} cannot be used: {error}; pass another one with --collation"
                     ))
                 })?
             }
@@ -149,7 +149,7 @@ fn check_sorted(sorted: &Sorted) -> Result<(), Refusal> {
     check_memory(
         sorted.bytes(),
         "the documents to sort",
-        "give --limit, --projection or a narrower --filter",
+        "pass --limit, --projection or a narrower --filter",
     )
 }
 

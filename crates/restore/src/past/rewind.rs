@@ -84,10 +84,10 @@ impl Rewind {
     pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, Refusal> {
         let (name, at) = (&self.namespace, self.wanted.at);
         let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
-        let restore = format!("`headwater restore --at {at} --ns-include {name}` brings it back whole");
+        let restore = format!("`headwater restore --at {at} --ns-include {name}` restores the whole collection");
         if self.keep_newer.as_ref().is_some_and(|then| then.at < at) {
             return Err(Refusal::invalid(
-                "--keep-newer is before --to; give the end of the mistake",
+                "--keep-newer is before --to; pass the time at which the mistake ended",
             ));
         }
         let wanted = self.wanted.require(name).await?;
@@ -99,7 +99,7 @@ impl Rewind {
         };
         if live != Some(present.uuid()) {
             return conflict(format!(
-                "the server at --to-uri does not have the {name} of this backup; give the address of the source"
+                "the server at --to-uri does not have the {name} of this backup; pass the address of the source"
             ));
         }
         let has = |spec: &Bytes, field| raw::find(spec, field).is_ok_and(|found| found.is_some());
@@ -108,13 +108,14 @@ impl Rewind {
             || [wanted, present].iter().any(|one| has(one.options(), "timeseries"))
         {
             return conflict(format!(
-                "{name} is capped, a time series or the server's own, so single documents cannot be put back; {restore}"
+                "{name} is capped, a time series or a system collection, so single documents cannot be rewritten; \
+                 {restore}"
             ));
         }
         // What a repair corrected looks like a change at the source, and undoing it would destroy sound documents there.
         if let Some(doubt) = self.wanted.doubts.first().filter(|_| self.only != [Operation::Delete]) {
             return conflict(format!(
-                "{doubt}; choose a later instant, or --only deleted, which overwrites nothing"
+                "{doubt}; choose a later point in time, or --only deleted, which overwrites nothing"
             ));
         }
         let mut remarks = self.wanted.doubts.clone();
@@ -203,7 +204,7 @@ impl Purpose for Rewinding<'_> {
                 self.view.refused += 1;
                 if self.view.refused <= REFUSALS_SHOWN {
                     self.out
-                        .remark(format!("the server refused a document: {reason}"))
+                        .remark(format!("the server rejected a document: {reason}"))
                         .await?;
                 }
             }

@@ -30,7 +30,7 @@ impl FromStr for RunId {
     fn from_str(text: &str) -> Result<RunId, Refusal> {
         let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
         id.map(RunId)
-            .ok_or_else(|| Refusal::invalid(format!("{text:?} is no id of a run; `headwater access log` shows them")))
+            .ok_or_else(|| Refusal::invalid(format!("{text:?} is not a run id; `headwater access log` shows them")))
     }
 }
 

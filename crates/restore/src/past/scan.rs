@@ -37,7 +37,7 @@ impl Scan {
     pub fn new(request: &ScanRequest) -> Result<Scan, Refusal> {
         let selection = BASE64_STANDARD.decode(&request.selection);
         let selection = selection.map_err(|error| Refusal::invalid(format!("the selection is not base64: {error}")))?;
-        let place = |token| place_of(token).ok_or_else(|| Refusal::invalid("resume_after is no token of a batch"));
+        let place = |token| place_of(token).ok_or_else(|| Refusal::invalid("resume_after is not a valid batch token"));
         Ok(Scan {
             namespace: namespace(&request.namespace)?,
             filter: Filter::of_selection(&selection).map_err(Refusal::invalid)?,

@@ -113,9 +113,9 @@ pub struct NotRestorable {
 fn nearest(before: &Option<Ts>, after: &Option<Ts>) -> String {
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
-        (Some(ts), None) => format!("the nearest restorable instant is {ts}"),
-        (None, Some(ts)) => format!("the first restorable instant is {ts}"),
-        (Some(before), Some(after)) => format!("the nearest restorable instants are {before} and {after}"),
+        (Some(ts), None) => format!("the nearest restorable point in time is {ts}"),
+        (None, Some(ts)) => format!("the first restorable point in time is {ts}"),
+        (Some(before), Some(after)) => format!("the nearest restorable points in time are {before} and {after}"),
     }
 }
 
@@ -129,10 +129,10 @@ pub enum Reason {
     #[error("the initial sync of the current incarnation {0} is not complete")]
     NotSynced(Incarnation),
     /// The position is outside every restorable range.
-    #[error("{0} lies outside of what can be restored")]
+    #[error("{0} is outside the restorable range")]
     Outside(Ts),
     /// A wall-clock time, in milliseconds since 1970, that is outside every restorable range.
-    #[error("{0} ms since 1970 lies outside of what can be restored")]
+    #[error("{0} ms since 1970 is outside the restorable range")]
     OutsideClock(i64),
     /// The oplog may still get entries from the second of this time, which is in milliseconds since 1970.
     #[error("the stored oplog does not reach the end of second {}", .0.div_euclid(1000))]

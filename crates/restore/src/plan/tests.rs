@@ -90,7 +90,7 @@ fn positions_are_restored_from_the_nearest_image_before_them_or_refused_with_the
 #[test]
 fn a_refusal_names_the_nearest_instants() {
     let refused = ask(Wanted::Position(Ts::new(420, 1))).unwrap_err();
-    let text = "420,1 lies outside of what can be restored; the nearest restorable instants are 300,7 and 450,1";
+    let text = "420,1 is outside the restorable range; the nearest restorable points in time are 300,7 and 450,1";
     assert_eq!(refused.to_string(), text);
 }
 

@@ -100,13 +100,13 @@ impl Member {
 
 fn check_target_member(member: &Member, role: &str, option: &str) -> Option<String> {
     if member.mongos {
-        return Some("it is a mongos; name the replica sets that will become the cluster's members".to_owned());
+        return Some("it is a mongos; specify the replica sets that will become the cluster's members".to_owned());
     }
     if member.set.is_empty() {
         return Some("it is not a replica set: start it with --replSet and run rs.initiate()".to_owned());
     }
     if !member.writable {
-        return Some("it is not a writable primary; name all members of the replica set, or the primary".to_owned());
+        return Some("it is not a writable primary; specify all members of the replica set, or the primary".to_owned());
     }
     if member.role != role {
         return Some(format!("it was not started with {option}"));
@@ -137,14 +137,15 @@ pub(super) fn check_target_config_servers<'a>(
             member.shards.iter().find(|known| !wanted.contains(known))
         }
     };
-    stranger.map(|shard| format!("it has a cluster already, with shard {shard}; name fresh config servers"))
+    stranger.map(|shard| format!("it already belongs to a cluster, with shard {shard}; specify fresh config servers"))
 }
 
 /// Why a target cannot become a shard.
 pub(super) fn check_target_shard(member: &Member, name: &str, resumed: bool) -> Option<String> {
     let fault = check_target_member(member, "shardsvr", "--shardsvr");
     let taken = member.shard.as_ref().filter(|is| !resumed || *is != name);
-    fault.or_else(|| taken.map(|shard| format!("it is shard {shard} of a cluster already; name a fresh replica set")))
+    fault
+        .or_else(|| taken.map(|shard| format!("it is already shard {shard} of a cluster; specify a fresh replica set")))
 }
 
 /// Why a target cannot have a feature compatibility version. A server supports none before the last major release.
@@ -290,7 +291,7 @@ mod tests {
         for (member, resumed, expected) in [
             (member("configsvr"), false, None),
             (member("shardsvr"), false, Some("--configsvr")),
-            (knows("sh0"), false, Some("has a cluster already")),
+            (knows("sh0"), false, Some("already belongs to a cluster")),
             (knows("sh0"), true, None),
             (knows("other"), true, Some("shard other")),
         ] {

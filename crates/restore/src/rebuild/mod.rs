@@ -148,7 +148,7 @@ fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadFau
     }
     new.shards.get(shard).ok_or_else(|| LoadFault::Refused {
         what: format!("shard {shard}"),
-        detail: "no target is named for it".to_owned(),
+        detail: "no target is specified for it".to_owned(),
     })
 }
 

@@ -195,8 +195,8 @@ impl ByKey<'_> {
             Repeats::Unnoticed => {}
             Repeats::Kept(skipped) => skipped.warn_once(name, || {
                 format!(
-                    "documents of {name} on several shards have the same _id, {}. The dump has all, but a replica set takes only \
-                     one of each; {cure}",
+                    "documents of {name} on several shards have the same _id, {}. The dump has all, but a replica set \
+                     accepts only one of each; {cure}",
                     example()
                 )
             }),

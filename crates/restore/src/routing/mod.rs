@@ -45,7 +45,7 @@ pub enum RoutingFault {
     #[error(transparent)]
     Source(#[from] SourceFault),
     /// A document of the tables is malformed.
-    #[error("{collection} holds a document that cannot be understood: {document}")]
+    #[error("{collection} contains a document that cannot be parsed: {document}")]
     Document {
         /// The collection, `config.…`.
         collection: &'static str,

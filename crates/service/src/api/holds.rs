@@ -10,7 +10,7 @@ use crate::permissions::Permission::{Operate, View};
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
         get("/api/v1/deployments/{name}/holds", View, "hold list", "Lists the holds, and the collections that are emptied on purpose.", holds),
-        post("/api/v1/deployments/{name}/holds", Operate, "hold add", "Keeps everything that can be restored up to an instant, until the hold is released.", place_hold),
+        post("/api/v1/deployments/{name}/holds", Operate, "hold add", "Keeps everything that can be restored up to a point in time, until the hold is released.", place_hold),
         delete("/api/v1/deployments/{name}/holds/{number}", Operate, "hold release", "Releases a hold, so that the retention policy applies again.", release_hold),
         post("/api/v1/deployments/{name}/purges", Operate, "hold expect", "Sets which collections are emptied on purpose, so that it raises no alert.", expect_purges),
     ]

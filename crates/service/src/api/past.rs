@@ -26,7 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/versions", Restore, "history", "Lists the versions of a document. Each line of the answer is a `PastLine`.", versions),
         post("/api/v1/deployments/{name}/diff", Restore, "diff", "Compares two points in time, or one with the live database. Each line of the answer is a `PastLine`.", diff),
         post("/api/v1/deployments/{name}/rewind", Restore, "rewind", "Returns a collection at the source to an earlier state. Each line of the answer is a `PastLine`.", rewind),
-        post("/api/v1/deployments/{name}/undo", Restore, "undo", "Takes back selected changes at the source, and keeps all others. Each line of the answer is a `PastLine`.", undo),
+        post("/api/v1/deployments/{name}/undo", Restore, "undo", "Reverts selected changes at the source, and keeps all others. Each line of the answer is a `PastLine`.", undo),
     ]
 }
 

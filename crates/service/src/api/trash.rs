@@ -14,8 +14,8 @@ use crate::permissions::Permission::{Administer, Operate, View};
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
-        get("/api/v1/trash", View, "trash list", "Lists the deletions that can be taken back.", list),
-        post("/api/v1/trash/{id}/restore", Operate, "trash restore", "Takes a deletion back. A deployment returns stopped.", restore),
+        get("/api/v1/trash", View, "trash list", "Lists the deletions that can be reverted.", list),
+        post("/api/v1/trash/{id}/restore", Operate, "trash restore", "Reverts a deletion. A deployment returns stopped.", restore),
         post("/api/v1/trash/{id}/purge", Administer, "trash purge", "Makes a deletion final at once. It also needs the cluster's key.", purge),
         post("/api/v1/trash/{id}/rewrap", Operate, "trash rewrap", "Encrypts the data key of a deployment in the trash with the current master key.", rewrap),
     ]

@@ -13,7 +13,7 @@ pub struct ReadOnly(pub Arc<dyn Objects>);
 
 /// The error for a change of a store that was opened to read.
 pub(super) fn rejected(key: &str) -> StoreError {
-    StoreError::refused(key, "it was opened to read only")
+    StoreError::refused(key, "it was opened read-only")
 }
 
 #[async_trait]

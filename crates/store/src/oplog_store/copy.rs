@@ -28,7 +28,7 @@ impl OplogStore {
             Err(error @ StoreError::Damaged { .. }) => return Ok(Err(error.to_string())),
             Err(StoreError::Refused { key, .. }) if key == source.folder => {
                 return Ok(Err(format!(
-                    "the entries after {after} have expired in the first store"
+                    "the entries after {after} have expired in the primary store"
                 )));
             }
             read => read?,
@@ -45,7 +45,10 @@ impl OplogStore {
         }
         // A cluster that was recovered from an earlier state has the same entries in other slices.
         if start != floor && start.after <= floor.after {
-            return Ok(Err(format!("the first store has other slices before {}", floor.after)));
+            return Ok(Err(format!(
+                "the primary store has other slices before {}",
+                floor.after
+            )));
         }
         let mut builder = SegmentBuilder::new(start.clone(), settings.keys_of);
         while let Some(slice) = next {

@@ -37,7 +37,7 @@ pub enum PackFault {
     #[error("not a complete pack: {0}")]
     NotAPack(&'static str),
     /// Written by a newer version.
-    #[error("pack format version {0} is unknown here; upgrade this program")]
+    #[error("pack format version {0} is not supported; upgrade this program")]
     Version(u16),
     /// The index was damaged.
     #[error("the checksum of the pack's index does not match")]

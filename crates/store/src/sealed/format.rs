@@ -43,16 +43,16 @@ const SEALED_CHUNK: u64 = (CHUNK + AROUND) as u64;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealFault {
     /// Another kind of object.
-    #[error("it is not a sealed object")]
+    #[error("it is not an encrypted object")]
     NotSealed,
     /// Written by a newer version.
-    #[error("format version {0} of sealed objects is unknown here; upgrade this program")]
+    #[error("format version {0} of sealed objects is not supported; upgrade this program")]
     Version(u16),
     /// Sealed with the key of another deployment.
     #[error("it is encrypted with data key {0}, which does not belong to this deployment")]
     OtherKey(DataKeyId),
     /// The parts do not belong together, or not to this name.
-    #[error("its seal is broken: the object was changed, truncated, renamed, or mixed from several")]
+    #[error("its authentication failed: the object was changed, truncated, renamed, or mixed from several")]
     Broken,
 }
 

@@ -26,12 +26,12 @@ pub fn parse(text: &str) -> Result<Vec<MasterKey>, String> {
             ));
         };
         if keys.iter().any(|known| known.id == id) {
-            return Err(format!("line {number} names {id} a second time"));
+            return Err(format!("line {number} repeats the key name {id}"));
         }
         keys.push(MasterKey::new(id, secret));
     }
     match keys.is_empty() {
-        true => Err("it holds no key; `headwater key new` prints one".to_owned()),
+        true => Err("it contains no key; `headwater key new` prints one".to_owned()),
         false => Ok(keys),
     }
 }
@@ -58,7 +58,7 @@ mod tests {
         for (text, due) in [
             (String::new(), "no key"),
             (format!("{a}\n"), "line 1"),
-            (format!("k {a}\nk {b}\n"), "a second time"),
+            (format!("k {a}\nk {b}\n"), "repeats the key name"),
             (format!("k {}\n", &a[1..]), "line 1"),
             (format!("k {a} x\n"), "line 1"),
             (format!("../k {a}\n"), "line 1"),

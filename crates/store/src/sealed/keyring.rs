@@ -36,13 +36,13 @@ pub struct KnownKeys(pub Vec<(MasterKeyId, [u8; 32])>);
 #[async_trait]
 impl MasterKeys for KnownKeys {
     async fn current(&self) -> Result<MasterKeyId, KeyFault> {
-        let none = || KeyFault("this daemon has no master key: name a file with --master-key-file".to_owned());
+        let none = || KeyFault("this daemon has no master key: pass a file with --master-key-file".to_owned());
         self.0.first().map(|(id, _)| id.clone()).ok_or_else(none)
     }
 
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
         let found = self.0.iter().find(|(known, _)| known == id);
-        let none = || KeyFault("this daemon has no such master key: name a file with --master-key-file".to_owned());
+        let none = || KeyFault("this daemon has no such master key: pass a file with --master-key-file".to_owned());
         let (id, bytes) = found.ok_or_else(none)?;
         Ok(MasterKey::new(id.clone(), Secret::new(*bytes)))
     }
@@ -197,7 +197,10 @@ mod tests {
         let without = keys(&[("b", 2)]).open(&shop, &first).await.unwrap_err();
         assert!(without.to_string().contains("master key a is needed"), "{without}");
         let wrong = keys(&[("a", 9)]).open(&shop, &first).await.unwrap_err();
-        assert!(wrong.to_string().contains("not the one of that name"), "{wrong}");
+        assert!(
+            wrong.to_string().contains("differs from the key of the same name"),
+            "{wrong}"
+        );
         let none = Keyring::default().create(&shop, entropy).await.unwrap_err();
         assert!(none.to_string().contains("--master-key-file"), "{none}");
     }

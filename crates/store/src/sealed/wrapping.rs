@@ -12,7 +12,7 @@ use super::secret::{DataKey, MasterKey, Secret};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WrapFault {
     /// The master key of that name has other bytes than the one that wrapped it.
-    #[error("master key {0} is not the one of that name that wrapped the data key")]
+    #[error("master key {0} differs from the key of the same name that wrapped the data key")]
     OtherMaster(String),
     /// The wrapped key was changed.
     #[error("the wrapped data key is damaged")]

@@ -295,7 +295,7 @@ impl SyncStore {
         if !FrameKind::SyncLeafList.begins(frame.bytes()) {
             return Ok(SliceContent::Documents(payload));
         }
-        let leaves = list::decode(&payload).ok_or_else(|| StoreError::damaged(&key, "it is no list of leaves"))?;
+        let leaves = list::decode(&payload).ok_or_else(|| StoreError::damaged(&key, "it is not a list of leaves"))?;
         Ok(SliceContent::Leaves(leaves))
     }
 

@@ -72,7 +72,9 @@ impl Peer {
 
     pub(super) fn begin_login(&mut self, command: &Command<'_>) -> Result<RawDocumentBuf> {
         let Some(account) = &command.server.account else {
-            return Err(Code::AuthenticationFailed.because("this server has no login: connect without a user"));
+            return Err(
+                Code::AuthenticationFailed.because("this server does not use authentication: connect without a user")
+            );
         };
         if command.text("mechanism")? != MECHANISM {
             return Err(Code::AuthenticationFailed.because(format!("the only mechanism is {MECHANISM}")));

@@ -47,7 +47,7 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
     let cure = if index.flag("sparse") || index.get("partialFilterExpression").is_some() || key.iter().any(is_special) {
         "that index leaves out documents, so write a filter instead"
     } else if shows_order && !is_stored_order {
-        "it would decide the order, so add a sort or leave it out"
+        "it would decide the order, so add a sort or omit it"
     } else {
         return Ok(());
     };

@@ -120,10 +120,13 @@ fn planned(command: &Command<'_>) -> Result<(Run, Plan)> {
 fn check_options(command: &Command<'_>) -> Result<()> {
     let is_set = |name: &&str| command.flag(name) || command.document(name).is_ok_and(|bound| !bound.is_empty());
     if let Some(option) = REFUSED_OPTIONS.into_iter().find(is_set) {
-        return Err(unsupported(&format!("the option {option}"), "leave it out"));
+        return Err(unsupported(&format!("the option {option}"), "omit it"));
     }
     if command.nested("readConcern")?.get("atClusterTime").is_some() {
-        return Err(unsupported("atClusterTime", "run `headwater open` for that instant"));
+        return Err(unsupported(
+            "atClusterTime",
+            "run `headwater open` for that point in time",
+        ));
     }
     if ["sort", "hint"].iter().any(|name| {
         command

@@ -158,7 +158,7 @@ async fn written(
 /// Starts the server empty, and inserts the data.
 async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
     let temporary = std::env::temp_dir();
-    let file = tempfile::tempfile().map_err(|e| file_fault("make a file in", &temporary, &e))?;
+    let file = tempfile::tempfile().map_err(|e| file_fault("create a file in", &temporary, &e))?;
     mongod.empty()?;
     let (done, spool) = consume(client, started, &temporary, |pieces, watch| {
         Spool::fill(file, pieces, watch)

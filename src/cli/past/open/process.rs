@@ -52,12 +52,12 @@ impl Mongod {
         let output = String::from_utf8_lossy(&output.stdout);
         let (_, version) = output
             .split_once("db version v")
-            .ok_or_else(|| unusable("it shows no version of MongoDB"))?;
+            .ok_or_else(|| unusable("it does not report a MongoDB version"))?;
         let directory = tempfile::Builder::new()
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let directory = directory.map_err(|e| file_fault("make a directory in", &std::env::temp_dir(), &e))?;
+        let directory = directory.map_err(|e| file_fault("create a directory in", &std::env::temp_dir(), &e))?;
         let cleaner = Command::new("sh")
             .args(["-c", CLEANER])
             .arg(directory.path())
@@ -143,7 +143,7 @@ impl Mongod {
         let is_error =
             |line: &&str| !line.starts_with('{') || line.contains(r#""s":"F""#) || line.contains(r#""s":"E""#);
         let why = log.lines().find(is_error).unwrap_or("its log has no error");
-        Failure::new(Exit::Failed, format!("mongod has ended: {why:.1000}"))
+        Failure::new(Exit::Failed, format!("mongod exited: {why:.1000}"))
     }
 
     /// Ends the server at once.

@@ -46,7 +46,7 @@ async fn logins(env: &TestEnvironment, headwater: &Headwater) -> Result<()> {
             headwater,
             &format!("open --listen 0.0.0.0:0 {half}"),
             2,
-            "a login and TLS",
+            "authentication and TLS",
         )
         .await?;
     }
@@ -91,7 +91,7 @@ async fn rights(env: &TestEnvironment, shop: &Shop) -> Result<()> {
     let file = env.path().join("key");
     let with_key = format!("default --max-read 1MB --key-file {}", file.display());
     for (key, reason) in [
-        ("a --role operator", "right to restore"),
+        ("a --role operator", "not allowed to restore"),
         ("b --role restorer --deployment other", "for other deployments"),
     ] {
         std::fs::write(&file, text(headwater, &format!("access create {key}")).await?)?;

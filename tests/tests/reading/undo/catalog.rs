@@ -22,7 +22,7 @@ async fn drops_and_renames_are_taken_back() -> Result<()> {
             site.mistake("shop", commands).await?,
             other.uri()
         );
-        refused(site.headwater, &line, 5, "give the address of the source").await?;
+        refused(site.headwater, &line, 5, "pass the address of the source").await?;
     }
     Ok(())
 }

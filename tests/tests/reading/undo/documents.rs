@@ -232,7 +232,7 @@ async fn bad_requests_are_rejected(site: &Site<'_>) -> Result<()> {
         ("--since latest --session mine", 2, "--session takes"),
         ("--since latest --transaction 7", 2, "--transaction takes"),
         ("--since latest --counter a..b", 2, "no path"),
-        ("--written-by 7", 2, "no id of a run"),
+        ("--written-by 7", 2, "not a run id"),
         ("--written-by 0011223344556677", 4, "has no run"),
     ] {
         refused(site.headwater, &site.line(&format!("{options} --yes")), code, reason).await?;

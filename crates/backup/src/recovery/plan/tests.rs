@@ -256,7 +256,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
             phase: Phase::Starting,
             head: None,
             snapshots: &["one", "two"],
-            losses: &["no image of shop/rs0 meets the stored oplog"],
+            losses: &["no image of shop/rs0 connects to the stored oplog"],
         },
         Case {
             what: "an incarnation begun after the last catalog",

@@ -270,7 +270,9 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
         return format!("{object}: {detail}");
     }
     let concerned = match (&finding.oplog, concerned.is_empty()) {
-        (Some((_, after, until)), _) => format!("no instant after {} up to {} can be restored", after.ts, until.ts),
+        (Some((_, after, until)), _) => {
+            format!("no point in time after {} up to {} can be restored", after.ts, until.ts)
+        }
         (None, true) => "no snapshot needs it".to_owned(),
         (None, false) => format!("needed by {}", concerned.join(", ")),
     };
@@ -298,7 +300,10 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
         }
         let finding = Finding {
             lost: BTreeSet::from([id]),
-            ..Finding::blocks(&pack, &format!("block {id} does not match its id, as a reader found"))
+            ..Finding::blocks(
+                &pack,
+                &format!("block {id} does not match its id (detected during a read)"),
+            )
         };
         repair_or_record(set, finding, true).await?;
     }

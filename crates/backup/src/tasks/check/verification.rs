@@ -71,7 +71,10 @@ impl Run {
         match differing.is_empty() {
             true => self.sound(OBJECT).await,
             false => {
-                let detail = format!("two ways to {at} give different data: {}", differing.join("; "));
+                let detail = format!(
+                    "two independent restores of {at} produce different data: {}",
+                    differing.join("; ")
+                );
                 self.find(Finding {
                     kind: DamageKind::RestoreVerification,
                     ..Finding::blocks(OBJECT, &detail)
@@ -176,7 +179,7 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
 
 fn differing(one: &Digest, other: &Digest) -> String {
     match one.documents == other.documents {
-        true => format!("{} documents, not all of them alike", one.documents),
+        true => format!("{} documents, some of which differ", one.documents),
         false => format!("{} documents where the other has {}", one.documents, other.documents),
     }
 }

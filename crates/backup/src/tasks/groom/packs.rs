@@ -123,7 +123,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
     match tokio::time::timeout(PATIENCE, written).await {
         Ok(written) => Ok(HeadSeen::Image(written)),
         Err(_) => Err(Fault::Retry(
-            "the head did not say what it holds; groom again later".to_owned(),
+            "the head did not report its live blocks; groom again later".to_owned(),
         )),
     }
 }

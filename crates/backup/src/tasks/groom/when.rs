@@ -75,7 +75,7 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
         return match seen.packs_bytes > least {
             true => run("unused data was never counted"),
             false => wait(format!(
-                "{} are stored; what is unused is counted from {} on",
+                "{} are stored; unused data is counted once there are {}",
                 bytes(seen.packs_bytes),
                 bytes(least)
             )),
@@ -89,7 +89,7 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
             None => "was a moment ago".to_owned(),
         };
         let left = until(rules.rest_ms - age_ms);
-        return wait(format!("the last one {outcome}; looked at again in {left}"));
+        return wait(format!("the last one {outcome}; next check in {left}"));
     }
     if last.error.is_some() {
         return run("the last one failed");
@@ -106,7 +106,7 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
         return run("much may be unused since the last count");
     }
     wait(format!(
-        "at most {} of {} are unused; worth it from {} and {percent} % on, counted again in {}",
+        "at most {} of {} are unused; a groom starts at {} and {percent} %, next count in {}",
         bytes(may_be_dead),
         bytes(seen.packs_bytes),
         bytes(least),
@@ -188,12 +188,12 @@ mod tests {
         let why = decided(false, Some(&last), 6 << 20, 2 * HOUR_MS).unwrap_err();
         assert_eq!(
             why,
-            "at most 1.0 MiB of 6.0 MiB are unused; worth it from 1000 B and 25 % on, counted again in 2 d"
+            "at most 1.0 MiB of 6.0 MiB are unused; a groom starts at 1000 B and 25 %, next count in 2 d"
         );
         let why = decided(false, Some(&last), 6 << 20, 0).unwrap_err();
-        assert_eq!(why, "the last one was a moment ago; looked at again in 60 min");
+        assert_eq!(why, "the last one was a moment ago; next check in 60 min");
         let why = decided(false, None, 10, 0).unwrap_err();
-        assert_eq!(why, "10 B are stored; what is unused is counted from 1000 B on");
+        assert_eq!(why, "10 B are stored; unused data is counted once there are 1000 B");
     }
 
     #[test]

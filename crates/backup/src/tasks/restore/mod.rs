@@ -268,7 +268,7 @@ async fn carry_out(
     let settings = |version: &str| load_settings(&kept.request, version, set.ctx.control.state().level);
     let ended = match &kept.request.to {
         Destination::Archive | Destination::Dbpath(_) => {
-            return Err(RestoreError::Final("it has no server to go to".into()));
+            return Err(RestoreError::Final("the restore has no target server".into()));
         }
         Destination::Uri(uri) => {
             let (source, version) = source_of(&set, id, &restore, &reporter.skipped).await?;
@@ -320,6 +320,7 @@ async fn new_cluster(
             false => _ = shards.insert(member.clone(), target),
         }
     }
-    let config = of_config.ok_or_else(|| RestoreError::Final("no target is named for the config servers".into()))?;
+    let config =
+        of_config.ok_or_else(|| RestoreError::Final("no target is specified for the config servers".into()))?;
     Ok(NewCluster { config, shards })
 }

@@ -28,8 +28,8 @@ impl UndoPlan {
     pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), Refusal> {
         let other = |name: &str| {
             let message = format!(
-                "the server at --to-uri does not have the {name} of this backup; give the address of the source, or run \
-                 the command again if a collection was created or dropped just now"
+                "the server at --to-uri does not have the {name} of this backup; pass the address of the source, or \
+                 run the command again if a collection was created or dropped just now"
             );
             Err(Refusal::new(RefusalKind::Conflict, message))
         };
@@ -67,7 +67,8 @@ impl UndoPlan {
             true => other("collections"),
             false => {
                 out.remark(
-                    "the user in --to-uri may list no collection that shows whether this server is the source"
+                    "the user in --to-uri lacks permission to list any collection that shows whether this server is \
+                     the source"
                         .to_owned(),
                 )
                 .await

@@ -184,7 +184,7 @@ impl<'a> Planner<'a> {
             name.coll.trim_start_matches(headwater_oplog::collection::BUCKETS),
         );
         format!(
-            "`headwater restore --at {} --ns-include {name}` brings it back whole",
+            "`headwater restore --at {} --ns-include {name}` restores the whole collection",
             self.start.at
         )
     }
@@ -211,7 +211,8 @@ impl<'a> Planner<'a> {
                 }
                 self.conflict(
                     new,
-                    "it is the result of $out or a similar command; drop it by hand, and run the undo again".to_owned(),
+                    "it is the result of $out or a similar command; drop it manually, and run the undo again"
+                        .to_owned(),
                 );
             } else if now == oldest || now == Some(old) {
             } else if now != Some(new) {
@@ -222,7 +223,7 @@ impl<'a> Planner<'a> {
             } else if self.holder(old).is_some() {
                 self.conflict(
                     new,
-                    format!("its old name {old} is taken; rename that collection, and run the undo again"),
+                    format!("its old name {old} is in use; rename that collection, and run the undo again"),
                 );
             } else {
                 self.plan.first.push(Action::Rename(new.clone(), old.clone()));
@@ -399,7 +400,7 @@ impl<'a> Planner<'a> {
             let named = |index: &&Document| indexes.contains(&name_of(index));
             match (event.operation, fate.obstacle) {
                 (Create, _) if holds_views(name) => {}
-                (Create, _) => self.conflict(name, format!("an undo drops no collection; run {handle}.drop()")),
+                (Create, _) => self.conflict(name, format!("an undo does not drop collections; run {handle}.drop()")),
                 (DropIndex, Some(obstacle)) if !present.is_capped() => self.conflict(name, obstacle),
                 (DropIndex, _) => {
                     for index in before(event)?.indexes.iter().filter(named) {
@@ -412,7 +413,10 @@ impl<'a> Planner<'a> {
                     for index in created.filter(|index| !dropped.contains(&(event.collection, index.clone()))) {
                         self.conflict(
                             name,
-                            format!("an undo drops no index; run {handle}.dropIndex({})", text(&index)),
+                            format!(
+                                "an undo does not drop indexes; run {handle}.dropIndex({})",
+                                text(&index)
+                            ),
                         );
                     }
                 }
@@ -428,7 +432,7 @@ impl<'a> Planner<'a> {
                         self.conflict(
                             name,
                             format!(
-                                "run collMod by hand; the options were {options}, and the changed indexes {changed}"
+                                "run collMod manually; the options were {options}, and the changed indexes {changed}"
                             ),
                         );
                     }
@@ -475,7 +479,7 @@ fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
             has("encryptedFields") || name.coll.starts_with("enxcol_."),
             "it uses Queryable Encryption",
         ),
-        (!is_users(name) && !holds_views(name), "it is the server's own"),
+        (!is_users(name) && !holds_views(name), "it is a system collection"),
     ];
     reasons
         .into_iter()

@@ -49,7 +49,7 @@ impl Intent {
         let is_invalid = |path: &&String| path.split('.').any(str::is_empty) || path.split('.').next() == Some("_id");
         if let Some(path) = request.counters.iter().chain(&request.keep_fields).find(is_invalid) {
             return Err(Refusal::invalid(format!(
-                "{path:?} is no path of a field that can change; write it as in stats.logins"
+                "{path:?} is not the path of a mutable field; use a path such as stats.logins"
             )));
         }
         if request.prefer.is_none() && !request.ids.is_empty() {

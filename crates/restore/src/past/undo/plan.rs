@@ -195,7 +195,8 @@ impl Draft<'_> {
         if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
             let most = limits::WRITE_DEPENDENCIES_MAX;
             return Err(Refusal::invalid(format!(
-                "the selected transactions changed more than {most} documents; undo shorter times, the latest first"
+                "the selected transactions changed more than {most} documents; undo shorter time ranges, the latest \
+                 first"
             )));
         }
         let is_tied = !course.transactions.is_empty();
@@ -249,7 +250,7 @@ impl Draft<'_> {
         match (present, wanted) {
             (None, Some(view)) => self.catalog.last.push(Action::View(view)),
             (Some(view), wanted) if wanted.as_ref() != Some(&view) => {
-                let detail = "an undo changes no view that exists; drop it, and run the undo again";
+                let detail = "an undo does not change an existing view; drop it, and run the undo again";
                 self.catalog.conflicts.push((view.namespace, detail.to_owned()));
             }
             _ => {}

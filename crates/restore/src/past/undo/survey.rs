@@ -176,7 +176,7 @@ impl<'a> Survey<'a> {
             format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
         };
         let spared = self.spared.iter().map(|id| {
-            format!("the writes of an earlier undo or rewind are not selected; --written-by {id} takes them back")
+            format!("the writes of an earlier undo or rewind are not selected; --written-by {id} reverts them")
         });
         spared.chain(similar.into_iter().take(WARNINGS).map(warning)).collect()
     }

@@ -151,7 +151,7 @@ impl<'a> Session<'a> {
             let reply = database.run_raw_command(command).session(&mut self.driver).await;
             let reply = reply.map_err(|error| match is_unreadable(&error) {
                 true => Setback::Rejected(
-                    "a duplicate key, or another reason that is no valid text".to_owned(),
+                    "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
                     None,
                 ),
                 false => self.setback(&format!("writing to {}", to.name), &error),

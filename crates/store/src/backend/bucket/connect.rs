@@ -61,8 +61,7 @@ async fn opened_as_of(
     host: &Host,
 ) -> Result<OpenedBucket, StoreError> {
     if access == Access::Write {
-        let detail =
-            "with asOf it can only be read: `headwater store copy` makes a store of it that takes backups again";
+        let detail = "a store with asOf is read-only: `headwater store copy` creates a writable store from it";
         return Err(StoreError::refused(&bucket.shown, detail));
     }
     // The listing would mix several moments of a bucket that is still written.
@@ -144,7 +143,7 @@ async fn opened<C: ObjectStore>(
             tracing::warn!(
                 key,
                 detail,
-                "the service refuses conditional writes; continuing without them, as conditions=warn allows"
+                "the service rejects conditional writes; continuing without them, as conditions=warn allows"
             );
             BucketObjects {
                 looks_first: true,
@@ -152,8 +151,8 @@ async fn opened<C: ObjectStore>(
             }
         }
         (Err(StoreError::Unavailable { key, detail }), Conditions::Required) if is_unknown(&detail) => {
-            let cure = "the service refuses conditional writes, which keep two daemons from extending one oplog: use another, or, with a \
-                        single daemon only, add conditions=warn to the store's URI";
+            let cure = "the service does not support conditional writes, which keep two daemons from extending one \
+                        oplog: use another, or, with a single daemon only, add conditions=warn to the store's URI";
             return Err(StoreError::refused(&key, format!("{cure} ({detail})")));
         }
         (probed, _) => {
@@ -211,8 +210,8 @@ fn with_bucket(endpoint: &str, bucket: &str) -> Result<String, String> {
     match reqwest::Url::parse(&named) {
         Ok(_) => Ok(named),
         Err(_) => Err(format!(
-            "pathStyle=false puts the bucket into the host name, and {named} is no address: remove pathStyle=false, or give \
-             the endpoint by its name"
+            "pathStyle=false puts the bucket into the host name, and {named} is not a valid address: remove \
+             pathStyle=false, or give the endpoint by its name"
         )),
     }
 }

@@ -210,7 +210,7 @@ fn failure(key: &str, error: &Error) -> StoreError {
     let message = error.to_string();
     let has = |codes: [&str; 4]| codes.iter().any(|code| message.contains(code));
     let denied = || {
-        let detail = format!("the store's credentials do not allow this: {}", shortened(&message));
+        let detail = format!("permission denied for the store's credentials: {}", shortened(&message));
         StoreError::unavailable(key, detail)
     };
     match error {
@@ -233,8 +233,7 @@ fn failure(key: &str, error: &Error) -> StoreError {
         // The library gives the error of a listing no kind.
         _ if message.contains("403 Forbidden") || message.contains("401 Unauthorized") => denied(),
         _ if is_of_certificate(error) => {
-            let cure =
-                "add caFile=PATH with its authority's certificate to the store's URI, and use the host name in it";
+            let cure = "add caFile=PATH with the CA certificate to the store's URI, and use the host name in it";
             StoreError::unavailable(key, format!("{}: {cure}", innermost(error)))
         }
         _ => match innermost(error).to_string() {

@@ -91,7 +91,7 @@ impl S3Bucket {
 pub(super) fn needing(right: &str) -> impl Fn(StoreError) -> StoreError {
     move |error| match error {
         StoreError::Refused { key, detail } => {
-            StoreError::refused(&key, format!("{detail} (the request needs the right {right})"))
+            StoreError::refused(&key, format!("{detail} (the request needs the permission {right})"))
         }
         other => other,
     }

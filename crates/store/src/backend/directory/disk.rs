@@ -46,7 +46,7 @@ fn write_error(key: &str, error: &io::Error) -> StoreError {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => StoreError::Full(key.to_owned()),
         ErrorKind::NotADirectory | ErrorKind::IsADirectory => {
-            StoreError::refused(key, "a key cannot be a folder of another key")
+            StoreError::refused(key, "a key cannot be a directory of another key")
         }
         _ => StoreError::unavailable(key, error),
     }
@@ -59,7 +59,8 @@ fn link_error(key: &str, error: &io::Error) -> StoreError {
         Some(EPERM | EOPNOTSUPP) => StoreError::refused(
             key,
             format!(
-                "the file system has no hard links ({error}), which keep two daemons from writing one object: use another one"
+                "the file system does not support hard links ({error}), which keep two daemons from writing one \
+                 object: use another one"
             ),
         ),
         _ => write_error(key, error),
@@ -285,7 +286,7 @@ impl Disk {
         let scratch = self.scratch.as_ref().ok_or_else(|| rejected(key))?;
         match self.write_scratch(scratch, bytes, write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                tracing::warn!("another program removed the store's folder for temporary files; creating it again");
+                tracing::warn!("another program removed the store's directory for temporary files; creating it again");
                 scratch.renew().and_then(|()| self.write_scratch(scratch, bytes, write))
             }
             written => written,
@@ -374,7 +375,11 @@ mod tests {
     fn a_file_system_without_hard_links_is_named() {
         for (number, named) in [(EPERM, true), (EOPNOTSUPP, true), (EIO, false)] {
             let error = link_error("cluster", &io::Error::from_raw_os_error(number));
-            assert_eq!(error.to_string().contains("no hard links"), named, "{error}");
+            assert_eq!(
+                error.to_string().contains("does not support hard links"),
+                named,
+                "{error}"
+            );
         }
     }
 }

@@ -171,7 +171,7 @@ async fn options(place: &MongodbStore, password: Option<&str>, shown: &str) -> R
 fn backing_set(hello: &Document) -> Result<BackingSet, String> {
     let name = hello
         .get_str("setName")
-        .map_err(|_| "it is not a replica set: start it with --replSet, with three members for real use".to_owned())?;
+        .map_err(|_| "it is not a replica set: start it with --replSet, with three members in production".to_owned())?;
     let hosts = hello.get_array("hosts").into_iter().flatten();
     Ok(BackingSet {
         name: name.to_owned(),

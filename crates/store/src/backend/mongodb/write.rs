@@ -100,7 +100,7 @@ impl MongodbObjects {
         }
         Err(StoreError::unavailable(
             key,
-            "the store's replica set refuses transactions",
+            "the store's replica set rejects transactions",
         ))
     }
 
@@ -181,7 +181,7 @@ impl MongodbObjects {
         }
         Err(StoreError::unavailable(
             key,
-            "the store's replica set refuses transactions",
+            "the store's replica set rejects transactions",
         ))
     }
 

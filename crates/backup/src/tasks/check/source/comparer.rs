@@ -252,7 +252,7 @@ impl Comparer {
 
     fn resync(&self) -> String {
         let name = self.sides.set.id.deployment();
-        format!("too much differs for a repair: run `headwater deployment resync {name}`")
+        format!("there are too many differences to repair: run `headwater deployment resync {name}`")
     }
 
     /// Records differences that stay.

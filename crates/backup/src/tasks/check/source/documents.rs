@@ -166,9 +166,8 @@ fn difference(of: &Compared, backup: Option<&[u8]>, source: Option<&[u8]>) -> Op
         // A listing leaves out the view of a time series that has lost its buckets.
         (Some(view), None) if of.layout == Layout::Views && is_view_of_buckets(view) => None,
         (Some(_), None) => Some("does not exist at the source"),
-        (Some(ours), Some(theirs)) => {
-            (of.layout.fingerprint(ours) != of.layout.fingerprint(theirs)).then_some("has other contents at the source")
-        }
+        (Some(ours), Some(theirs)) => (of.layout.fingerprint(ours) != of.layout.fingerprint(theirs))
+            .then_some("has different contents at the source"),
     }
 }
 
