@@ -105,7 +105,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.sees('was "shipped", became "lost", then "found"');
     assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 8);
     await user.press("Start undo");
-    await user.sees("Everything is taken back except for 1 conflict.");
+    await user.sees("Everything is reverted except for 1 conflict.");
     const later = [{}, { status: "found" }, { customer: 99 }];
     assert.deepEqual(
       await all(),
@@ -129,7 +129,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     assert.equal(await user.find("link", /^(Restore|Rewind|Browse|API keys)$/).count(), 0);
     assert.equal(await user.find("button", /Take|Delete/).count(), 0);
     await user.open("deployments/shop/restore");
-    await user.sees("needs the right to restore");
+    await user.sees("needs permission to restore");
     await assert.rejects(servers.call("POST", "deployments/shop/namespaces", { at: "latest" }, key), /403/);
     await user.open("cluster");
     await user.sees("Add a daemon");
@@ -146,7 +146,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.signIn(key);
     await user.sees("This key is unknown");
     await user.signIn(await servers.createKey(`agent-${device}`, "agent", ["shop"]));
-    await user.sees("The key of an agent cannot sign in.");
+    await user.sees("An agent key cannot sign in.");
   });
 
   journey("the worst deployment is first, and its alert is acknowledged", async (user) => {

@@ -213,7 +213,7 @@ asAdmin("keys, holds, checks and settings are changed, and the audit log has it"
   await act("deployments/staging/maintenance", "Start check");
   await act("deployments/staging/settings", "Stop backup");
   await act("deployments/staging/settings", "Remove deployment", confirmed);
-  await act("trash", "Take back", { Name: "rescued" }, "the deployment was removed");
+  await act("trash", "Revert", { Name: "rescued" }, "the deployment was removed");
   assert.ok((await servers.call<SnapshotView[]>("GET", "deployments/rescued/snapshots")).length > 0);
   await servers.call("DELETE", "deployments/rescued");
   await user.open("audit");

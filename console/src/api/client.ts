@@ -16,7 +16,7 @@ async function send(request: Request): Promise<Response> {
   const timeoutMs = request.url.endsWith("/api/v1/doctor") ? DOCTOR_TIMEOUT_MS : GET_TIMEOUT_MS;
   const abort = readsState ? AbortSignal.timeout(timeoutMs) : request.signal;
   const response = await fetch(request.clone(), { cache: "no-store", signal: abort }).catch(() => {
-    throw new Error("The daemon does not answer. Check that it runs, and that this computer reaches it.");
+    throw new Error("The daemon does not answer. Check that it is running and reachable from this computer.");
   });
   if (response.ok) return response;
   const refusal: Partial<Refusal> = await response.json().catch(() => ({}));
@@ -29,7 +29,7 @@ async function send(request: Request): Promise<Response> {
       caller.value ? "Your key is no longer valid. Sign in with another one." : "This key is unknown, or was revoked.",
     );
   } else if (key === apiKey.value && response.status === 403 && !caller.value) {
-    signOut("The key of an agent cannot sign in. Use a key of any other role.");
+    signOut("An agent key cannot sign in. Use a key of any other role.");
   }
   throw new Error(refusal.message ?? `The daemon answered with status ${response.status}.`);
 }
@@ -40,6 +40,6 @@ export const client = createClient<paths>({ baseUrl: serviceUrl, fetch: send });
 
 export async function answerOf<T>(request: Promise<{ data?: T }>): Promise<T> {
   const { data } = await request;
-  if (data === undefined) throw new Error("The daemon sent an empty answer.");
+  if (data === undefined) throw new Error("The daemon sent an empty response.");
   return data;
 }

@@ -1,4 +1,4 @@
-// Answers about the past, which have one JSON document in each line.
+// Answers about the past, which have one JSON document per line.
 
 import type { PastLine } from "../../generated/api";
 
@@ -25,7 +25,7 @@ export async function* linesOf(request: Promise<{ response: Response }>): Lines 
         yield line;
       }
     }
-    throw new Error("The connection ended before the answer was complete. Try again.");
+    throw new Error("The connection ended before the response was complete. Try again.");
   } finally {
     // The daemon stops its work when the reader disconnects.
     reader?.cancel().catch(() => {});

@@ -56,7 +56,7 @@ export function Documents({ at, namespace }: { at: At; namespace: string }) {
   );
 }
 
-/** Saves one document in each line, as mongoimport reads them. */
+/** Saves one document per line, as mongoimport reads them. */
 async function download(file: string, lines: Lines) {
   const parts: string[] = [];
   let size = 0;
@@ -103,7 +103,8 @@ function Results({ request }: { request: QueryRequest }) {
           })}
           {documents.length === asked && <More shown={asked} onMore={() => setLimit(asked * 2)} />}
           <Notice tone="info">
-            {truncated && "The page can hold no more. Use a filter or a projection, or download the documents."}
+            {truncated &&
+              "The page has reached its size limit. Use a filter or a projection, or download the documents."}
           </Notice>
           {opened && (
             <Dialog title="History of the document" onClose={() => setOpened(undefined)}>

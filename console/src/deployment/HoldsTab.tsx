@@ -96,7 +96,7 @@ function Purges({ patterns }: { patterns: string[] }) {
         label="Collections"
         name="patterns"
         initial={patterns}
-        hint="One name or pattern in each line, such as logs.*"
+        hint="One name or pattern per line, such as logs.*"
       />
     </DialogButton>
   );

@@ -37,10 +37,7 @@ function Editor({ saved }: { saved: ScheduleView }) {
   const fields = <Fields saved={saved} onChange={(more) => setChange({ ...change, ...more })} />;
   return (
     <div class="pair wide-first">
-      <Card
-        title="Schedule and retention"
-        about="Existing snapshots keep their expiry. With 0, a tier is switched off."
-      >
+      <Card title="Schedule and retention" about="Existing snapshots keep their expiry. 0 disables a tier.">
         {may("operate") ? (
           <Form submit="Save schedule" onSubmit={save}>
             {fields}

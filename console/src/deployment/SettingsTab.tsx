@@ -38,18 +38,18 @@ function Source() {
         name="uri"
         required
         placeholder={view.uri}
-        hint="Enter all of it, with login and options. An agent tries it before it is saved."
+        hint="Enter the full string, with credentials and options. An agent tests it before it is saved."
       />
       <Choice label="This may be a different source" name="new" hint="If it is, a new initial sync begins." />
     </DialogButton>
   );
   return (
-    <Card title="Source" about="Login and options are not shown." actions={change}>
+    <Card title="Source" about="Credentials and options are not shown." actions={change}>
       <Facts of={{ Address: <UserText>{view.uri}</UserText>, Kind: view.kind }} />
       <Notice tone="good">
         {changed && `The connection string is saved.${changed.resync ? " A new initial sync begins." : ""}`}
       </Notice>
-      <Notice tone="warning">{changed?.untried && `It was not tried: ${changed.untried}`}</Notice>
+      <Notice tone="warning">{changed?.untried && `It was not tested: ${changed.untried}`}</Notice>
       <Remarks of={view.notes} />
     </Card>
   );
@@ -69,7 +69,7 @@ function Encryption() {
         <DialogButton label="Rotate master key" right="operate" onSubmit={() => api.rewrap().then(setResult)}>
           <p>
             The data key of {view.name} will be encrypted with the daemon’s current master key, which is the first in
-            its key file. No data is written again.
+            its key file. No data is rewritten.
           </p>
           <Notice tone="warning">
             {
@@ -101,7 +101,7 @@ function Lifecycle() {
   const start = <ActionButton label="Start backup" right="operate" primary action={api.restart} />;
   const resync = (
     <DialogButton label="Resync" right="operate" danger onSubmit={api.resync}>
-      <p>The whole source will be read again. Until that is done, nothing newer than now can be restored.</p>
+      <p>The whole source will be read again. Newer points in time cannot be restored until that finishes.</p>
       <TypeToConfirm text={name} />
     </DialogButton>
   );

@@ -56,11 +56,7 @@ export function SnapshotsTab() {
     </>
   );
   return (
-    <Card
-      title="Snapshots"
-      about="Snapshots have their unchanged data in common, so each adds only what is new."
-      actions={actions}
-    >
+    <Card title="Snapshots" about="Snapshots share unchanged data, so each adds only what is new." actions={actions}>
       <Loaded from={usePoll(api.timeline)}>
         {(timeline) => (
           <>
@@ -115,7 +111,7 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
   const { id, keep, expires, logical_bytes, kept_because } = snapshot;
   function setExpiry(values: FormValues) {
     const expires_ms = parseTime(values.text("expires"), timeZone.value);
-    if (expires_ms <= Date.now()) throw new Error("This time is over. To remove the snapshot now, delete it.");
+    if (expires_ms <= Date.now()) throw new Error("This time is in the past. To remove the snapshot now, delete it.");
     return api.changeSnapshot(id, { expires_ms });
   }
   return (

@@ -27,7 +27,7 @@ export function Verification({ member }: { member: string }) {
   return (
     <Card
       title="Verification"
-      about="Checks that the stored backup is whole and can be restored."
+      about="Checks that the stored backup is intact and can be restored."
       actions={<StartButton member={member} />}
     >
       <Loaded from={usePoll(() => api.checks({ replica_set: member }))}>

@@ -38,7 +38,7 @@ export function parseTime(text: string, zone: Zone): number {
   const [first, other] = [...candidates].filter((ms) => ms + offsetMs(ms, zone) === inUtc);
   if (first === undefined) throw new Error(`The clocks skipped ${text}. Choose a time before or after it.`);
   if (other === undefined) return first;
-  throw new Error(`${text} came twice. Write ${formatZoned(first, zone)} or ${formatZoned(other, zone)}.`);
+  throw new Error(`${text} occurred twice. Write ${formatZoned(first, zone)} or ${formatZoned(other, zone)}.`);
 }
 
 export function positionText({ t, i }: Position) {

@@ -16,7 +16,7 @@ export function AlertsPage() {
   return (
     <Screen
       title="Alerts"
-      about="An alert ends by itself when its cause is gone; that of a loss ends when you release its hold."
+      about="An alert ends automatically when its cause is gone; a data loss alert ends when you release its hold."
       actions={<TestButton />}
     >
       <Loaded from={usePoll(service.alerts)}>
@@ -103,7 +103,7 @@ function TestButton() {
       />
       {results && (
         <Dialog title="Test notification" onClose={() => setResults(undefined)}>
-          {results.length === 0 && <p>The daemon’s settings name no channel.</p>}
+          {results.length === 0 && <p>No notification channel is configured.</p>}
           {results.map(({ channel, error }) => (
             <Notice key={channel} tone={error ? "bad" : "good"}>{`${channel}: ${error ?? "delivered"}`}</Notice>
           ))}

@@ -15,7 +15,7 @@ export function AuditPage() {
   const [search, setSearch] = useState("");
   const matches = (entry: AuditView) => Object.values(entry).join(" ").toLowerCase().includes(search.toLowerCase());
   return (
-    <Screen title="Audit log" about="Every change, and every request by which data left the backup.">
+    <Screen title="Audit log" about="Every change, and every request that read data from a backup.">
       <Card title="Newest entries" actions={<SearchBox label="Search the log" onSearch={setSearch} />}>
         <Loaded from={usePoll(service.auditLog, null, POLL_MS)}>
           {(entries) => (

@@ -22,14 +22,17 @@ export function ClusterPage() {
       <Loaded from={loading}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
       <Actors />
       {may("administer") && <Doctor />}
-      <Card title="On a daemon’s host" about="These commands need the store itself. Fill in the parts in capitals.">
+      <Card
+        title="On a daemon’s host"
+        about="These commands need direct access to the store. Replace the uppercase placeholders."
+      >
         <Copyable
           label="Add a daemon"
           text={`headwater daemon --join ${address} --listen 0.0.0.0:7480 --advertise HOST:7480 --store STORE --cluster-key cluster.key`}
         />
         <Copyable
           label="Plan the recovery after every daemon is lost"
-          text="headwater cluster recover --store STORE --dir FOLDER --dry-run"
+          text="headwater cluster recover --store STORE --dir DIR --dry-run"
         />
       </Card>
     </Screen>
@@ -72,7 +75,7 @@ function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluste
 function Actions({ node, others, servesPage }: { node: NodeView; others: NodeView[]; servesPage: boolean }) {
   const { id, draining } = node;
   const undrain = draining && (
-    <ActionButton label="Return to work" right="administer" action={() => service.addNode(id)} />
+    <ActionButton label="Return to service" right="administer" action={() => service.addNode(id)} />
   );
   if (others.length === 0) return <>{undrain}</>;
   return (

@@ -50,7 +50,7 @@ export function DeploymentList({ title, totals, columns, remark, tab }: Props) {
               remark={remark}
               empty={
                 overview.total
-                  ? "No deployment has such a name."
+                  ? "No deployment matches this name."
                   : "Nothing is backed up yet. Add a deployment, and start an agent."
               }
               onMore={shown < overview.matching ? () => setPage({ ...page, limit: shown + PAGE_ITEMS }) : undefined}

@@ -13,7 +13,7 @@ import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, Time } from "../ui/text";
 
 const ROLES: Record<KeyRole, string> = {
-  viewer: "Viewer: sees states, but no document",
+  viewer: "Viewer: reads status, but no documents",
   operator: "Operator: changes backups, never sees the data",
   restorer: "Restorer: browses, restores and rewinds",
   admin: "Admin: everything, also keys and nodes",
@@ -92,11 +92,7 @@ function CreateButton({ onCreated }: { onCreated: (key: CreatedKey) => void }) {
         <ListField
           label="Deployments"
           name="deployments"
-          hint={
-            role === "agent"
-              ? "One in each line, and at least one."
-              : "One in each line. Without any, the key is for all."
-          }
+          hint={role === "agent" ? "One per line, and at least one." : "One per line. Without any, the key is for all."}
         />
       )}
     </DialogButton>

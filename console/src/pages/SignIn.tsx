@@ -32,7 +32,7 @@ export function SignIn() {
         </Screen>
       </div>
       <small>
-        On a new installation, the first key is in the file <code>admin.key</code> in the daemon’s folder.
+        On a new installation, the first key is in the file <code>admin.key</code> in the daemon’s directory.
       </small>
     </main>
   );

@@ -38,7 +38,7 @@ function totals({ storage }: Overview) {
       />
       <Card
         title="On a daemon’s host"
-        about="These commands need the store or the key files themselves. Fill in the parts in capitals."
+        about="These commands need direct access to the store or the key files. Replace the uppercase placeholders."
       >
         <Copyable
           label="Plan a move to another store"

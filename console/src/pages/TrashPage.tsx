@@ -14,7 +14,7 @@ const outlook = (seconds?: number | null) =>
     ? `Deleted backups stay in the trash for ${formatSpan(seconds)}.`
     : "Backups that no hold keeps are deleted permanently.";
 
-/** Says whether a deletion can be taken back, for the dialogs that delete. */
+/** Says whether a deletion can be reverted, for the dialogs that delete. */
 export function DeletionOutlook() {
   return <Loaded from={useLoad(service.trash)}>{(trash) => <p>{outlook(trash.delay_seconds)}</p>}</Loaded>;
 }
@@ -28,7 +28,7 @@ export function TrashPage() {
             <Notice tone="warning">
               {delay_seconds
                 ? typeof next_delay_seconds === "number" && `The delay will fall to ${formatSpan(next_delay_seconds)}.`
-                : "Set store.deletionDelay for every daemon, so that deletions can be taken back."}
+                : "Set store.deletionDelay for every daemon, so that deletions can be reverted."}
             </Notice>
             <Table
               label="Deletions"
@@ -59,8 +59,8 @@ function TakeBack({ entry }: { entry: TrashEntryView }) {
   const isDeployment = entry.kind === "deployment";
   return (
     <DialogButton
-      label="Take back"
-      title={`Take back entry ${entry.id}`}
+      label="Revert"
+      title={`Revert entry ${entry.id}`}
       right="operate"
       onSubmit={({ text }) => service.takeBack(entry.id, { name: isDeployment ? text("name") : null })}
     >

@@ -50,8 +50,8 @@ function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
     return (
       <DialogButton label="Resume" right="restore" primary onSubmit={() => service.resumeRestore(id)}>
         <p>
-          Remove the cause of the failure first. The restore then continues to write to <UserText>{plan.to}</UserText>.
-          If it was started to replace collections, it drops those that it has not replaced yet.
+          Fix the cause of the failure first. The restore then continues to write to <UserText>{plan.to}</UserText>. If
+          it was started to replace collections, it drops those that it has not replaced yet.
         </p>
         <TypeToConfirm text={hostsOf(plan.to) || String(id)} />
       </DialogButton>
@@ -80,7 +80,7 @@ function Progress({ restore }: { restore: RestoreView }) {
       <Notice tone="info">
         {isRunning &&
           restore.plan.to === "archive" &&
-          "The archive is made while you download it. Keep this tab open until it is saved."}
+          "The archive is generated while you download it. Keep this tab open until it is saved."}
       </Notice>
       <Notice tone="info">{waits_for !== null && `This restore begins when restore ${waits_for} has ended.`}</Notice>
       <Notice tone="good">

@@ -57,10 +57,10 @@ function What({ request, next, back }: Props) {
       {isSharded && <Select<string> label="Replica sets" options={parts} value={member} onValue={setMember} />}
       <NamespacePicker at={request.at} member={member || undefined} chosen={include} onChosen={setInclude} />
       <ListField
-        label="Leave out (optional)"
+        label="Exclude (optional)"
         name="exclude"
         initial={request.exclude}
-        hint="One name or pattern in each line, such as shop.logs or cache.*"
+        hint="One name or pattern per line, such as shop.logs or cache.*"
       />
       <Choice label="Restore the users and roles of these databases" name="users" defaultChecked={request.with_users} />
       <Choice label="Restore all users and roles" name="allUsers" defaultChecked={request.all_users} />

@@ -72,7 +72,7 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
         label="New names (optional)"
         name="rename"
         initial={request.rename?.map(({ from, to }) => `${from}=${to}`)}
-        hint="One in each line, as for --ns-rename: shop.orders=shop.rescued or shop.*=copy.*"
+        hint="One per line, as for --ns-rename: shop.orders=shop.rescued or shop.*=copy.*"
       />
       <Choice
         label="Keep documents from expiring"

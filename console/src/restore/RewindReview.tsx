@@ -25,7 +25,7 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
   const keep_newer = request.keep_newer ?? (planned && { position: planned });
   const before = snapshot && (
     <p>
-      Snapshot <code>{snapshot}</code> has the state before this rewind. The tab Compare shows what has changed since.
+      Snapshot <code>{snapshot}</code> has the state before this rewind. The Compare tab shows what has changed since.
     </p>
   );
 
@@ -56,8 +56,8 @@ export function RewindReview({ request, back }: StepProps<RewindRequest>) {
       <Remarks of={[...new Set([...(loading.data?.remark ?? []), ...remarks])]} />
       <SameCommand text={rewindCommand(name, request)} />
       <Notice tone="warning">
-        This changes the live database, and also takes back what applications wrote to these documents. A snapshot is
-        taken first. Stay on this page until the rewind ends.
+        This changes the live database, and also reverts what applications wrote to these documents. A snapshot is taken
+        first. Stay on this page until the rewind ends.
       </Notice>
       <TypeToConfirm text={request.namespace} />
       {before}
@@ -91,7 +91,7 @@ function Plan({ request, view }: { request: RewindRequest; view: RewindView }) {
           Undoes: (
             <>
               {request.only?.map((operation) => `${operation}s`).join(", ")} up to{" "}
-              {request.keep_newer ? <Instant at={request.keep_newer} /> : "now, those of ordinary business too"}
+              {request.keep_newer ? <Instant at={request.keep_newer} /> : "now, including normal application writes"}
             </>
           ),
           Server: hostsOf(request.uri),
@@ -114,7 +114,7 @@ function Result({ view, remarks }: { view: RewindView; remarks: string[] }) {
   return (
     <>
       {view.refused > 0 ? (
-        <Notice tone="bad">{`The server refused ${counted(view.refused, "document")}. Remove the cause and rewind again, which writes only what is left.`}</Notice>
+        <Notice tone="bad">{`The server rejected ${counted(view.refused, "document")}. Fix the cause and rewind again, which writes only what is left.`}</Notice>
       ) : (
         <Notice tone="good">The rewind is complete.</Notice>
       )}

@@ -30,7 +30,7 @@ export function RewindTab() {
   return (
     <Wizard
       title="Rewind"
-      about="Returns whole documents of one collection at the source to an earlier state. That also takes back what applications wrote to them."
+      about="Returns whole documents of one collection at the source to an earlier state. That also reverts what applications wrote to them."
       initial={initial}
       steps={{ When, What, Where, Review: RewindReview }}
     />
@@ -40,7 +40,7 @@ export function RewindTab() {
 function When({ request, next }: Props) {
   return (
     <>
-      <p>Choose a point in time before the mistake. The tab Timeline finds the exact one under Changes.</p>
+      <p>Choose a point in time before the mistake. The Timeline tab finds the exact one under Changes.</p>
       <InstantStep at={request.to} onNext={(to) => next({ to })} />
     </>
   );
@@ -113,7 +113,7 @@ export function SourceField({ uri }: { uri: string }) {
       required
       defaultValue={uri}
       placeholder={view.uri}
-      hint="It leads to the source, with a user that has the role readWrite on the database. The daemon connects with it."
+      hint="The connection string of the source, with a user that has the role readWrite on the database. The daemon connects with it."
     />
   );
 }

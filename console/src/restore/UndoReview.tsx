@@ -66,7 +66,7 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
     return (
       <>
         <Notice tone={left > 0 ? "warning" : "good"}>
-          {left > 0 ? `Everything is taken back except for ${counted(left, "conflict")}.` : "The undo is complete."}
+          {left > 0 ? `Everything is reverted except for ${counted(left, "conflict")}.` : "The undo is complete."}
         </Notice>
         <Counts report={progress} label="Written" />
         <div class="row buttons">
@@ -122,7 +122,7 @@ function Counts({ report: { view, conflicts, remarks }, label }: { report: Repor
         large
         of={{
           [label]: formatCount(view.write),
-          "Already right": formatCount(view.already_right),
+          "Already correct": formatCount(view.already_right),
           Conflicts: <Detailed detail="stay as they are">{formatCount(conflictsOf(view))}</Detailed>,
         }}
       />

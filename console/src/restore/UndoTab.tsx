@@ -25,12 +25,12 @@ function linkedSelection(): Selection | undefined {
 
 export function UndoTab() {
   const selection = linkedSelection();
-  if (!selection) return <Notice tone="info">Choose Undo in a row of Changes, in the tab Timeline.</Notice>;
+  if (!selection) return <Notice tone="info">Choose Undo in a row of Changes, in the Timeline tab.</Notice>;
   const initial: UndoRequest = { selection, uri: "", dry_run: true };
   return (
     <Wizard
       title="Undo"
-      about="Takes back the chosen changes at the source, field by field, and keeps all others."
+      about="Reverts the chosen changes at the source, field by field, and keeps all others."
       initial={initial}
       steps={{ Where, Review: UndoReview }}
     />
@@ -60,13 +60,13 @@ function Where({ request, next }: StepProps<UndoRequest>) {
         label="Counters (optional)"
         name="counters"
         initial={request.counters}
-        hint="One path in each line. Later changes of these numbers count as increments, and stay."
+        hint="One path per line. Later changes of these numbers count as increments, and stay."
       />
       <ListField
         label="Fields to leave alone (optional)"
         name="keep"
         initial={request.keep_fields}
-        hint="One path in each line, such as updatedAt."
+        hint="One path per line, such as updatedAt."
       />
     </Form>
   );

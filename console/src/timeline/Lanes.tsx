@@ -61,7 +61,7 @@ export function Lanes({ marks: { ranges, snapshots, holds, bursts = [] }, scale,
             height={height}
             rx={2}
           >
-            <title>{`${formatCount(count)} × ${spaced(operation)} in ${namespace}. A click selects the instant before.`}</title>
+            <title>{`${formatCount(count)} × ${spaced(operation)} in ${namespace}. A click selects the point in time before it.`}</title>
           </rect>
         );
       })}

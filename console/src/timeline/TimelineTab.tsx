@@ -46,7 +46,7 @@ export function TimelineTab() {
       {mayRead && (
         <Card
           title="Changes"
-          about="Drops, renames and the largest bursts, by default of the last hour. Undo takes back one row; the other actions start from the instant before it."
+          about="Drops, renames and the largest bursts, by default of the last hour. Undo reverts one row; the other actions start from the point in time before it."
         >
           <ChangeSearch onSearch={searchAgain} />
           <Loaded from={changes.busy ? { busy: true, retry: changes.retry } : changes}>

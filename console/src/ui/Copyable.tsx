@@ -50,7 +50,8 @@ export function ServiceCommand({ label, text }: { label: string; text: string })
       <Copyable label={label} text={`${text} --service ${serviceUrl}`} />
       <small>
         The command reads your key from the file that HEADWATER_KEY_FILE names.
-        {text.endsWith("-file target.uri") && " Write the target into the file target.uri, since it contains a login."}
+        {text.endsWith("-file target.uri") &&
+          " Write the target into the file target.uri, since it contains credentials."}
       </small>
     </div>
   );

@@ -125,6 +125,6 @@ export function ActionButton({ label, right, primary, action }: ButtonProps & { 
 export function Requires({ right, children }: { right?: Right; children: ComponentChildren }) {
   if (may(right)) return <>{children}</>;
   return (
-    <Notice tone="info">{`This page needs the right to ${right}, which the role ${caller.value?.role} lacks. Ask an administrator for another key.`}</Notice>
+    <Notice tone="info">{`This page needs permission to ${right}, which the role ${caller.value?.role} lacks. Ask an administrator for another key.`}</Notice>
   );
 }

@@ -37,7 +37,7 @@ export function Field({
   );
 }
 
-/** A list with one item in each line. */
+/** A list with one item per line. */
 export function ListField({ label, hint, name, initial = [] }: Labelled & { name: string; initial?: string[] }) {
   const id = useId();
   return (
