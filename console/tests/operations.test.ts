@@ -62,6 +62,19 @@ test("the master key is rotated, once the daemon has a new one", () =>
     assert.equal((await servers.call<DeploymentView>("GET", "deployments/shop")).encryption?.master_key, "second");
   }));
 
+test("the filter is changed and removed", () =>
+  visitAsAdmin(async (user) => {
+    await user.open("deployments/shop/settings");
+    for (const pattern of ["*.unused", ""]) {
+      await user.press("Change filter");
+      await user.type("Leave out", pattern);
+      await user.submit("Change filter");
+      await user.sees(pattern || "Nothing", user.page.getByRole("definition"));
+      const { filter } = await servers.call<DeploymentView>("GET", "deployments/shop");
+      assert.deepEqual(filter?.exclude, pattern ? [pattern] : undefined);
+    }
+  }));
+
 test("a restore warns of drops and of the source, and is resumed after a failure", LONG, () =>
   visitAsAdmin(async (user) => {
     await user.open("deployments/shop/restore?ns=shop.invoices");

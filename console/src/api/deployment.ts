@@ -8,6 +8,7 @@ import type {
   DiffRequest,
   GroomRequest,
   HoldRequest,
+  NamespaceFilter,
   NamespacesRequest,
   PlanRequest,
   QueryRequest,
@@ -41,6 +42,7 @@ export function deploymentApi(name: string) {
     resync: () => POST(`${BASE}/resync`, { params }),
     rewrap: () => answerOf(POST(`${BASE}/rewrap`, { params })),
     changeSource: (body: ChangeSource) => answerOf(POST(`${BASE}/source`, { params, body })),
+    setFilter: (body: NamespaceFilter) => answerOf(POST(`${BASE}/filter`, { params, body })),
     timeline: () => answerOf(GET(`${BASE}/timeline`, { params })),
 
     takeSnapshot: () => answerOf(POST(`${BASE}/snapshots`, { params })),

@@ -10,12 +10,14 @@ import { Choice, Field, TypeToConfirm } from "../ui/fields";
 import { Card, Facts } from "../ui/layout";
 import { Loaded, Notice, Remarks } from "../ui/status";
 import { UserText } from "../ui/text";
+import { FilterCard } from "./Filter";
 import { Losses } from "./Losses";
 
 export function SettingsTab() {
   return (
     <>
       <Source />
+      <FilterCard />
       <Encryption />
       {may("operate") && <Lifecycle />}
     </>

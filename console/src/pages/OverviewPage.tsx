@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import type { Overview } from "../../generated/api";
 import { service } from "../api/service";
+import { FilterFields, filterOf } from "../deployment/Filter";
 import { counted, formatCount, formatGrowth, formatSpace, formatSpan } from "../model/format";
 import { deploymentLink } from "../state/route";
 import { DialogButton } from "../ui/actions";
@@ -67,7 +68,11 @@ function AddButton() {
   const [encryption, setEncryption] = useState<keyof typeof ENCRYPTION>("default");
   async function add(values: FormValues) {
     const encrypt = encryption === "default" ? null : encryption === "yes";
-    const { name } = await service.addDeployment({ name: values.text("name"), uri: values.text("uri"), encrypt });
+    const given = filterOf(values);
+    // Empty fields must not remove the filter of a deployment that is added again.
+    const filter = given.include?.length || given.exclude?.length ? given : null;
+    const request = { name: values.text("name"), uri: values.text("uri"), encrypt, filter };
+    const { name } = await service.addDeployment(request);
     location.assign(deploymentLink(name));
   }
   return (
@@ -87,6 +92,7 @@ function AddButton() {
         onValue={setEncryption}
         hint="This cannot be changed later."
       />
+      <FilterFields />
     </DialogButton>
   );
 }
