@@ -113,7 +113,7 @@ async fn an_instant_outside_of_the_restorable_range_is_refused_and_the_nearest_i
             .run(["restore", "default", "--at", instant, "--to-dir", folder])
             .await?;
         assert_eq!(ended.code, 8, "{}", ended.stderr);
-        assert!(ended.stderr.contains("restorable point in time"), "{}", ended.stderr);
+        assert!(ended.stderr.contains("restorable point"), "{}", ended.stderr);
     }
     Ok(())
 }

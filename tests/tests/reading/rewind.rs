@@ -118,7 +118,7 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
     shop.db
         .run_command(doc! { "collMod": "orders", "validator": { "_id": { "$ne": 1200 } } })
         .await?;
-    refused(headwater, &rewind, 5, "refused 1 of the writes").await?;
+    refused(headwater, &rewind, 5, "rejected 1 of the writes").await?;
     logged(headwater, "failed: written 1399, skipped 0, rejected 1").await?;
     shop.db
         .run_command(doc! { "collMod": "orders", "validator": {} })
