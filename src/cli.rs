@@ -15,6 +15,7 @@ mod explain;
 mod from_store;
 mod global;
 mod groom;
+mod groups;
 mod hold;
 #[cfg(test)]
 mod interfaces;
@@ -39,6 +40,8 @@ mod store;
 mod support;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod texts;
 mod timeline;
 mod trash;
 mod typed;
@@ -189,7 +192,7 @@ enum Command {
 impl Cli {
     /// The command line as users see it.
     fn described() -> clap::Command {
-        options::hide_global_options(Cli::command())
+        groups::group_commands(options::hide_global_options(Cli::command()))
     }
 
     /// Parses the command line; environment variables give the defaults.

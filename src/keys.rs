@@ -136,7 +136,7 @@ fn key_in(text: &str) -> Result<&str, String> {
     let (number, line) = match lines[..] {
         [] => return Err("it is empty or contains only comments".to_owned()),
         [one] => one,
-        [_, (second, _), ..] => return Err(format!("line {second} is an unexpected second line")),
+        [_, (second, _), ..] => return Err(format!("line {second} is an extra line")),
     };
     let bare = written::value(line);
     let is_cluster_key = bare.len() == 2 * KEY_BYTES && bare.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -272,7 +272,7 @@ mod tests {
             ("", "empty"),
             ("# a\n# b\n", "empty"),
             ("\nsecret secret\n", "line 2 contains white space"),
-            ("secret\n# b\nsecret\n", "line 3 is an unexpected second line"),
+            ("secret\n# b\nsecret\n", "line 3 is an extra line"),
         ] {
             let fault = key_in(text).unwrap_err();
             assert!(fault.contains(expected) && !fault.contains("secret"), "{fault}");

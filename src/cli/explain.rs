@@ -68,16 +68,18 @@ const OPTIONS: [(&str, Option<&str>, &str); 4] = [
 fn connection(format: Format) -> Outcome {
     let document =
         OPTIONS.map(|(flag, variable, meaning)| json!({ "option": flag, "variable": variable, "meaning": meaning }));
-    format.print(&document, |_| {
-        let one = |(flag, variable, meaning): (&str, Option<&str>, &str)| {
-            let variable = variable.map_or_else(String::new, |name| format!(", or the variable {name}"));
-            format!("{flag}{variable}\n    {}", wrapped(meaning, 92).join("\n    "))
-        };
-        format!(
-            "Every command takes these options:\n\n{}",
-            OPTIONS.map(one).join("\n\n")
-        )
-    })
+    format.print(&document, |_| connection_text())
+}
+
+fn connection_text() -> String {
+    let one = |(flag, variable, meaning): (&str, Option<&str>, &str)| {
+        let variable = variable.map_or_else(String::new, |name| format!(", or the variable {name}"));
+        format!("{flag}{variable}\n    {}", wrapped(meaning, 92).join("\n    "))
+    };
+    format!(
+        "Every command takes these options:\n\n{}",
+        OPTIONS.map(one).join("\n\n")
+    )
 }
 
 fn settings(format: Format) -> Outcome {
@@ -98,7 +100,22 @@ fn exit(code: u8, format: Format) -> Outcome {
     };
     let (meaning, cure) = exit.explanation();
     let document = json!({ "exit": code, "kind": exit.name(), "meaning": meaning, "cure": cure });
-    format.print(&document, |_| {
-        format!("{code} ({}): {meaning}\nhelp: {cure}", exit.name())
-    })
+    format.print(&document, |_| exit_text(exit))
+}
+
+fn exit_text(exit: Exit) -> String {
+    let (meaning, cure) = exit.explanation();
+    format!("{} ({}): {meaning}\nhelp: {cure}", exit.code(), exit.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::texts::assert_snapshot;
+
+    #[test]
+    fn explanations_match_their_snapshots() {
+        assert_snapshot("explain-connection", &connection_text());
+        assert_snapshot("explain-exit", &Exit::ALL.map(exit_text).join("\n\n"));
+    }
 }

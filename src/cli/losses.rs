@@ -225,10 +225,7 @@ mod tests {
         .unwrap();
         let (lost, about) = of_removal(&"shop".parse().unwrap(), &timeline);
         assert_eq!((lost.len(), lost[0].to), (1, Some(Position { t: 50, i: 1 })));
-        assert!(
-            about.contains("It has 1 snapshot (1 B of data). These points in time can no longer"),
-            "{about}"
-        );
+        crate::cli::texts::assert_snapshot("plan-remove", &about);
     }
 
     #[test]

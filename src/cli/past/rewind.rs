@@ -178,3 +178,21 @@ fn plan_text(view: &RewindView) -> String {
         ("keep", format!("{} skipped by --only or --keep-newer", view.kept)),
     ])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::texts::assert_snapshot;
+
+    #[test]
+    fn the_plan_matches_its_snapshot() {
+        let view = RewindView {
+            insert: 120,
+            replace: 7,
+            delete: 3,
+            kept: 15,
+            ..RewindView::default()
+        };
+        assert_snapshot("plan-rewind", &plan_text(&view));
+    }
+}

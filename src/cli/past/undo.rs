@@ -275,3 +275,28 @@ impl ConflictFile<'_> {
         write(&mut self.1).map_err(|error| file_fault("write", self.0, &error))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::texts::assert_snapshot;
+
+    #[test]
+    fn the_plan_matches_its_snapshot() {
+        let view = UndoView {
+            namespaces: vec!["shop.orders".into()],
+            changes: 130,
+            documents: 120,
+            write: 117,
+            merged: 9,
+            already_right: 2,
+            conflicts: 1,
+            ..UndoView::default()
+        };
+        let report = Report {
+            view,
+            ..Report::default()
+        };
+        assert_snapshot("plan-undo", &report.text(&"shop".parse().unwrap()));
+    }
+}
