@@ -7,7 +7,7 @@ use crate::chores::{Step, cargo};
 /// If this variable is set, the tests of the generated pages write them.
 const DOCS: &str = "HEADWATER_DOCS";
 
-/// Writes `docs/openapi.json` and the generated parts of `docs/API.md` and `docs/ACCESS.md`.
+/// Writes `docs/openapi.json` and the generated parts of `api.md` and `permissions.md` in `docs/reference/`.
 pub fn write() -> Result<()> {
     schemas().with(DOCS, "write").run()?;
     // One test at a time, since some write the same page. The selection has all libraries and an integration test, because
