@@ -75,7 +75,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
-          # Enough for about 2 TiB of data: see "Sizes" in OPERATING.md.
+          # Enough for about 2 TiB of data: see "Sizing" in docs/guides/cluster.md.
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             limits: {memory: 4Gi}

@@ -1,5 +1,5 @@
 //! Runs the production code of agent, service, actors, cluster, head, restore and store in one thread, under virtual time,
-//! from one seed. `docs/SIMULATION.md` says how to use the simulation and how to extend it.
+//! from one seed. `docs/internals/simulation.md` says how to use the simulation and how to extend it.
 //!
 //! * [`scenario`]: what a world consists of. [`run`]: a seed from beginning to end. [`mod@world`]: the machines and what they
 //!   share.

@@ -50,7 +50,7 @@ pub struct Daemon {
     #[arg(long, value_name = "FILE")]
     cluster_key: Option<PathBuf>,
     /// Backup store, the same for all nodes of a cluster: file:PATH, s3://…, gs://…, az://… or mongodb://…; see
-    /// docs/STORES.md [default: DIR/store]
+    /// docs/guides/storage.md [default: DIR/store]
     #[arg(long, value_name = "URI")]
     store: Option<String>,
     /// PEM file with this node's certificate chain; clients must then use https://

@@ -1,4 +1,4 @@
-//! Checks that `docs/FORMATS.md` describes what released versions stored in the fixtures.
+//! Checks that `docs/internals/formats.md` describes what released versions stored in the fixtures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ fn root() -> PathBuf {
 
 /// The rows of all tables that have names, by section.
 fn page() -> Result<BTreeMap<String, Vec<Row>>> {
-    let text = std::fs::read_to_string(root().join("docs/FORMATS.md"))?;
+    let text = std::fs::read_to_string(root().join("docs/internals/formats.md"))?;
     let mut sections: BTreeMap<String, Vec<Row>> = BTreeMap::new();
     let mut section = "";
     for line in text.lines() {

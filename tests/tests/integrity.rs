@@ -212,7 +212,7 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     }
     ensure!(samples.get("headwater_raft_is_leader") == Some(&1.0), "{samples:?}");
     ensure!(samples.contains_key("process_resident_memory_bytes"), "{samples:?}");
-    let documented = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/METRICS.md"))?;
+    let documented = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md"))?;
     for sample in samples.keys() {
         let name = xtask::monitoring::family(sample.split('{').next().unwrap_or_default());
         ensure!(documented.contains(&format!("`{name}")), "{name} is not documented");

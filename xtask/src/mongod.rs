@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn the_page_for_users_names_the_builds_that_are_installed() {
-        let page = include_str!("../../docs/VERSIONS.md");
+        let page = include_str!("../../docs/reference/versions.md");
         let numbers = page
             .split(|c: char| c != '.' && !c.is_ascii_digit())
             .map(|word| word.trim_end_matches('.'));

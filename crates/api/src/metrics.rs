@@ -1,4 +1,4 @@
-//! Metrics in Prometheus' text format, version 0.0.4; `docs/METRICS.md` is the table of them.
+//! Metrics in Prometheus' text format, version 0.0.4; `docs/reference/metrics.md` is the table of them.
 //!
 //! Only the owner of a replica set reports its metrics, so nothing is counted twice in a cluster. Metrics contain no
 //! names of namespaces, no addresses, and no data.

@@ -1,6 +1,6 @@
 //! The basic types of Headwater and their rules: positions in an oplog, names and ids, epochs, limits.
 //!
-//! Everything here is plain data: no clock, no file system, no runtime. `docs/GLOSSARY.md` explains the terms.
+//! Everything here is plain data: no clock, no file system, no runtime. `docs/concepts.md` explains the terms.
 
 pub mod backup_state;
 pub mod driver_error;

@@ -12,7 +12,7 @@ pub const NAME_MAX_BYTES: usize = 64;
 /// The largest user document that a MongoDB server accepts.
 pub const DOCUMENT_MAX_BYTES: usize = 16 * MIB;
 /// The largest BSON accepted anywhere. It exceeds that of a user document, because an oplog entry wraps one, and
-/// because replaying old diffs on newer documents may enlarge these for a moment (`docs/OPLOG.md`, "Entries").
+/// because replaying old diffs on newer documents may enlarge these for a moment (`docs/internals/oplog.md`, "Entries").
 pub const BSON_MAX_BYTES: usize = 48 * MIB;
 /// The deepest nesting of BSON. The server stores up to 200 levels; an oplog entry wraps a document in a few more.
 pub const BSON_MAX_DEPTH: usize = 256;

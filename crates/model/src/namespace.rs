@@ -45,7 +45,7 @@ impl Namespace {
         self.coll == "system.views" || matches!(self.db.as_str(), "admin" | "config") && self.is_kept()
     }
 
-    /// Whether a backup keeps the documents of this namespace, by the table in `docs/OPLOG.md`, "Namespaces".
+    /// Whether a backup keeps the documents of this namespace, by the table in `docs/internals/oplog.md`, "Namespaces".
     ///
     /// Only for the result of applied oplog entries, never for an entry: a rename can turn a temporary collection into
     /// a user's.

@@ -1,4 +1,4 @@
-//! The versions of MongoDB that this release supports as sources, and how far each was tested. `docs/VERSIONS.md` has
+//! The versions of MongoDB that this release supports as sources, and how far each was tested. `docs/reference/versions.md` has
 //! the same table for users, with what was run.
 
 use Support::{FromSourceCode, Tested, Unknown};
@@ -15,7 +15,7 @@ pub enum Support {
 }
 
 impl Support {
-    /// The mark that commands, the API and `docs/VERSIONS.md` show.
+    /// The mark that commands, the API and `docs/reference/versions.md` show.
     pub fn text(self) -> &'static str {
         match self {
             Tested => "tested",
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_page_for_users_has_the_same_series() {
-        let page = include_str!("../../../docs/VERSIONS.md");
+        let page = include_str!("../../../docs/reference/versions.md");
         let rows = page.lines().filter_map(|line| {
             let mut cells = line.trim_matches('|').split('|').map(str::trim);
             Some((series(cells.next()?)?, cells.next()?, cells.next()?))

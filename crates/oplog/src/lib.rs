@@ -1,6 +1,6 @@
 //! The meaning of oplog entries, as pure functions: entries, update diffs, transactions, DDL, document keys, and records.
 //!
-//! `docs/OPLOG.md` explains the rules; `tests/` compares the results with captures of real servers. Documents are raw
+//! `docs/internals/oplog.md` explains the rules; `tests/` compares the results with captures of real servers. Documents are raw
 //! BSON everywhere, because decoded forms lose duplicate field names and NaN payloads.
 
 pub mod collection;

@@ -1,5 +1,5 @@
 //! The requests and answers of the user's API. Its endpoints are defined in `crates/service/src/api/` and described in
-//! `docs/API.md`.
+//! `docs/reference/api.md`.
 
 pub use headwater_model::{BackupState, Phase};
 use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, SnapshotId};

@@ -238,7 +238,7 @@ pub struct SyncBeginHeader {
     /// The feature compatibility version of the source.
     pub fcv: String,
     /// The stream of oplog entries starts after this entry, which is the one before the `beginFetching` of MongoDB's own initial
-    /// sync (`docs/OPLOG.md`).
+    /// sync (`docs/internals/oplog.md`).
     #[serde(with = "optime_bson")]
     pub tail_after: Optime,
     /// What the scan reads includes all entries up to this one. They only matter as the beginning of transactions that commit

@@ -1,6 +1,6 @@
 //! MongoDB's filters, projections, sorts and pipelines over raw BSON, as pure functions.
 //!
-//! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/FILTERS.md`
+//! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/reference/query-language.md`
 //! lists both; `tests/tests/filters/` compares the answers with those of a mongod.
 //!
 //! ```

@@ -1,4 +1,4 @@
-//! A read-only server of MongoDB's wire protocol, on one instant of a backup. `docs/OPEN.md` is its manual.
+//! A read-only server of MongoDB's wire protocol, on one instant of a backup. `docs/guides/open.md` is its manual.
 //!
 //! It is a client of the HTTP API like any other, so rights, the audit log and the limits of daemons apply. A daemon only
 //! filters and counts; all other stages and the cursors are here.

@@ -89,10 +89,10 @@ pub const ROUTES: [(&str, &str, &str); 78] = [
     ("POST /agent/v1/{deployment}/{set}/poll", "PollRequest", "PollReply"),
 ];
 
-/// The endpoints in `docs/ACCESS.md`. A test of the service checks that the page is complete.
+/// The endpoints in `docs/reference/permissions.md`. A test of the service checks that the page is complete.
 pub fn list() -> Result<List> {
     let mut list = List::default();
-    let guide = std::fs::read_to_string(root().join("docs/ACCESS.md"))?;
+    let guide = std::fs::read_to_string(root().join("docs/reference/permissions.md"))?;
     let rows: Vec<Vec<&str>> = guide
         .lines()
         .filter_map(|line| line.strip_prefix("| "))

@@ -11,7 +11,11 @@ const NOTHING: [&str; 0] = [];
 /// Crates that read the environment.
 const CRATES: [&str; 3] = ["src", "crates/host/src", "crates/store/src"];
 /// Pages that name variables of libraries, such as credentials of stores and authorities.
-const GUIDES: [&str; 3] = ["docs/ACCESS.md", "docs/RECOVERY.md", "docs/STORES.md"];
+const GUIDES: [&str; 3] = [
+    "docs/guides/access.md",
+    "docs/guides/sources.md",
+    "docs/guides/storage.md",
+];
 
 /// Variables that are named in the sources or on these pages.
 pub fn list() -> Result<List> {

@@ -18,7 +18,7 @@ use crate::shop::{self, ask, change, encrypting, ends, held, is_restored, opened
 
 /// The URI of the store with a key that has the policy of this `Sid` in the manual.
 pub async fn with_policy(env: &TestEnvironment, service: &S3, sid: &str) -> Result<String> {
-    let blocks = include_str!("../../../docs/PROTECTION.md").split("```");
+    let blocks = include_str!("../../../docs/guides/protection.md").split("```");
     let policy = blocks
         .filter_map(|block| block.strip_prefix("json"))
         .find(|policy| policy.contains(sid));

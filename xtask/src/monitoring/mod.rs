@@ -1,4 +1,4 @@
-//! Generates the Prometheus rules and the Grafana dashboard from the tables in `docs/METRICS.md`. Tests compare those
+//! Generates the Prometheus rules and the Grafana dashboard from the tables in `docs/reference/metrics.md`. Tests compare those
 //! tables with a running daemon, and the generated files with these functions.
 
 mod dashboard;
@@ -20,7 +20,7 @@ pub struct Metric {
 
 /// The documented metrics, without former names.
 pub fn metrics(workspace: &Path) -> Result<Vec<Metric>> {
-    let page = std::fs::read_to_string(workspace.join("docs/METRICS.md"))?;
+    let page = std::fs::read_to_string(workspace.join("docs/reference/metrics.md"))?;
     let (mut all, mut section) = (Vec::new(), "");
     for line in page.lines() {
         section = line.strip_prefix("## ").unwrap_or(section);
@@ -57,7 +57,7 @@ pub fn files(workspace: &Path) -> Result<[(PathBuf, String); 2]> {
             let is_known = metrics.iter().any(|metric| metric.name == family(name));
             ensure!(
                 is_known,
-                "{} would name {name}, which is not in docs/METRICS.md",
+                "{} would name {name}, which is not in docs/reference/metrics.md",
                 file.display()
             );
         }

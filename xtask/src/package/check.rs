@@ -27,7 +27,7 @@ pub fn run(names: &[String]) -> Result<()> {
             *name == "git" || dist().exists(),
             "there are no packages: run `cargo xtask package` first"
         );
-        require(programs, "docs/DEVELOPING.md says where to get it")?;
+        require(programs, "docs/internals/development.md says where to get it")?;
     }
     // With a test in the selection, the dependencies have the features that they were compiled with for the tests.
     cargo(&["build", "--workspace", "--bin", "installed", "--test", "tidy"]).run()?;

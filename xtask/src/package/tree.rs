@@ -62,7 +62,15 @@ pub(super) fn make(build: &Build, binary: &Path) -> Result<()> {
     output(Command::new(&program).arg("man-pages").arg(&pages))?;
     output(Command::new("gzip").arg("-9nr").arg(&pages))?;
     let docs = tree.join(DOCS);
-    for name in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "LICENSE", "docs"] {
+    for name in [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "LICENSE",
+        "docs",
+    ] {
         copy(&workspace().join(name), &docs.join(name))?;
     }
     components::write_lists(build, &docs)?;

@@ -1,4 +1,4 @@
-//! The start of an initial sync, in the same order as mongod does it: `docs/OPLOG.md`, "Initial sync", steps 1 to 5.
+//! The start of an initial sync, in the same order as mongod does it: `docs/internals/oplog.md`, "Initial sync", steps 1 to 5.
 //!
 //! The order matters. Open transactions must be read before `begin_applying` is taken; otherwise a transaction that
 //! commits in between is neither in the scan nor complete in the tail. Everything listed must be read after the

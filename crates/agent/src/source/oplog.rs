@@ -1,4 +1,4 @@
-//! Reading single positions of the oplog, by the rules of `docs/OPLOG.md`, "Reading the oplog".
+//! Reading single positions of the oplog, by the rules of `docs/internals/oplog.md`, "Reading the oplog".
 
 use std::time::Duration;
 

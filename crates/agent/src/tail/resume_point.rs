@@ -1,5 +1,5 @@
 //! Finds a server from which the tail can continue after a given entry, and detects when that entry is permanently
-//! gone: `docs/OPLOG.md`, "Reading the oplog".
+//! gone: `docs/internals/oplog.md`, "Reading the oplog".
 
 use headwater_model::Optime;
 

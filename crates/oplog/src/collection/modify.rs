@@ -1,4 +1,4 @@
-//! `collMod`, which differs by server version (`docs/OPLOG.md`, "Versions").
+//! `collMod`, which differs by server version (`docs/internals/oplog.md`, "Versions").
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! `$v: 1` modifiers, the update format of servers up to 4.4 (`docs/OPLOG.md`, "Updates"): `$set` and `$unset` with
+//! `$v: 1` modifiers, the update format of servers up to 4.4 (`docs/internals/oplog.md`, "Updates"): `$set` and `$unset` with
 //! dotted paths.
 //!
 //! All paths are merged into one tree, and the children of each node are visited in the order of their names. New

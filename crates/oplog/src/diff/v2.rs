@@ -1,4 +1,4 @@
-//! `$v: 2` deltas, the update format of servers from 5.0 on (`docs/OPLOG.md`, "Updates").
+//! `$v: 2` deltas, the update format of servers from 5.0 on (`docs/internals/oplog.md`, "Updates").
 //!
 //! ```text
 //! diff      := { ["d": {name: any, …}], ["u": {name: value, …}], ["i": {name: value, …}], ["b": {name: binary diff, …}],

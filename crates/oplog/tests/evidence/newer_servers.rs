@@ -1,5 +1,5 @@
 //! Entries that only servers from 7.0 on write. Their shapes come from the server's source and from entries that others
-//! recorded (`docs/OPLOG.md`, "Versions").
+//! recorded (`docs/internals/oplog.md`, "Versions").
 
 use bson::Document;
 use headwater_model::{CollectionUuid, Namespace};

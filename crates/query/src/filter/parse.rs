@@ -138,7 +138,10 @@ impl<'a> Parser<'a> {
                 let element = self.element_match(operator)?;
                 self.condition(Predicate::Element(Box::new(element)))
             }
-            name => Err(unknown(name, "a field: docs/FILTERS.md lists the operators")),
+            name => Err(unknown(
+                name,
+                "a field: docs/reference/query-language.md lists the operators",
+            )),
         }
     }
 

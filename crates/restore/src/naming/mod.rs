@@ -2,7 +2,7 @@
 //!
 //! Users name collections as they see them. For a time-series collection they give its own name, and its buckets follow. If a
 //! collection is renamed, views that read it are changed, too. Which internal collections are restored follows from the table in
-//! `docs/OPLOG.md`, "Namespaces".
+//! `docs/internals/oplog.md`, "Namespaces".
 
 mod choose;
 mod names;

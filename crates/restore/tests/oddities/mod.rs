@@ -140,7 +140,7 @@ async fn an_interrupted_load_goes_on_whatever_the_keys_are() {
     assert!(mongod.documents(&Namespace::new("shop", "orders"), false).await == documents);
 }
 
-/// A server with access control and two users: `restorer` has the roles that the README names, `writer` lacks one of them.
+/// A server with access control and two users: `restorer` has the roles that the manual names, `writer` lacks one of them.
 async fn guarded() -> (Mongod, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("key");

@@ -79,7 +79,7 @@ fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
         }
     }
     let text = format!("{text}\nThese need no key:\n\n{without_key}");
-    require_section("ACCESS.md", "endpoints", &text);
+    require_section("reference/permissions.md", "endpoints", &text);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_page_about_the_api_shows_every_endpoint() {
             endpoint.summary
         );
     }
-    require_section("API.md", "endpoints", &text);
+    require_section("reference/api.md", "endpoints", &text);
 }
 
 fn content(content: Content) -> String {
@@ -114,7 +114,7 @@ fn content(content: Content) -> String {
 
 #[test]
 fn the_page_about_the_api_shows_every_type() {
-    require_section("API.md", "types", &types::page());
+    require_section("reference/api.md", "types", &types::page());
 }
 
 #[test]

@@ -50,7 +50,7 @@ pub(super) fn document() -> Value {
         "info": {
             "title": "Headwater",
             "summary": "Continuous backup for MongoDB.",
-            "description": "How to authenticate, what errors look like, and which parts stay the same: docs/API.md.",
+            "description": "How to authenticate, what errors look like, and which parts stay the same: docs/reference/api.md.",
             "version": env!("CARGO_PKG_VERSION"),
             "license": { "name": "Apache-2.0", "identifier": "Apache-2.0" },
         },

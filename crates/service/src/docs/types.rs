@@ -1,4 +1,4 @@
-//! Generates tables of the API's types for `docs/API.md` from their JSON Schemas.
+//! Generates tables of the API's types for `docs/reference/api.md` from their JSON Schemas.
 
 use serde_json::Value;
 
