@@ -139,6 +139,8 @@ const WITHOUT_TOKIO: [&str; 6] = ["model", "block", "oplog", "protocol", "query"
 
 const LONGEST_FILE: usize = 700;
 
+const SUMMARY: &str = "docs/SUMMARY.md";
+
 #[test]
 fn crates_use_only_the_crates_below_them() -> Result<()> {
     let allowed: BTreeMap<_, _> = CRATES.into_iter().collect();
@@ -263,15 +265,67 @@ fn nothing_names_a_place_of_one_machine() -> Result<()> {
 #[test]
 fn a_page_has_one_title() -> Result<()> {
     let wrong = files(&["md"])?.into_iter().filter_map(|(path, text)| {
-        let titles = text
-            .split("```")
-            .step_by(2)
-            .flat_map(str::lines)
-            .filter(|line| line.starts_with("# "))
-            .count();
-        (titles != 1).then(|| format!("{path}: {titles} titles"))
+        let titles = prose(&text).filter(|line| line.starts_with("# ")).count();
+        // mdBook takes further titles for the parts of the book.
+        (titles != 1 && path != SUMMARY).then(|| format!("{path}: {titles} titles"))
     });
     none(wrong)
+}
+
+#[test]
+fn every_link_between_pages_resolves() -> Result<()> {
+    let manual = root().join("docs").canonicalize()?;
+    let mut wrong = Vec::new();
+    for (path, text) in files(&["md"])? {
+        let page = root().join(&path);
+        for link in links(&text).filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() {
+                page.clone()
+            } else {
+                page.with_file_name(file)
+            };
+            let Ok(target) = target.canonicalize() else {
+                wrong.push(format!("{path}: {link} does not exist"));
+                continue;
+            };
+            if path.starts_with("docs/") && !target.starts_with(&manual) {
+                wrong.push(format!("{path}: {link} is outside the site that mdBook builds"));
+            }
+            if !anchor.is_empty() && !anchors(&std::fs::read_to_string(target)?).any(|known| known == anchor) {
+                wrong.push(format!("{path}: {link} names no heading"));
+            }
+        }
+    }
+    none(wrong)
+}
+
+#[test]
+fn the_summary_lists_every_page_of_the_manual() -> Result<()> {
+    let summary = std::fs::read_to_string(root().join(SUMMARY))?;
+    none(files(&["md"])?.into_iter().filter_map(|(path, _)| {
+        let page = path.strip_prefix("docs/")?;
+        let is_listed = path == SUMMARY || links(&summary).any(|link| link == page);
+        (!is_listed).then(|| format!("{SUMMARY} lacks {page}"))
+    }))
+}
+
+/// The lines of a page outside its blocks of code.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").step_by(2).flat_map(str::lines)
+}
+
+fn links(page: &str) -> impl Iterator<Item = &str> {
+    let rests = prose(page).flat_map(|line| line.split("](").skip(1));
+    rests.filter_map(|rest| Some(rest.split_once(')')?.0))
+}
+
+/// The anchors that GitHub and mdBook give to the headings of a page.
+fn anchors(page: &str) -> impl Iterator<Item = String> {
+    prose(page).filter(|line| line.starts_with('#')).map(|line| {
+        let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.replace(|c: char| !c.is_alphanumeric() && c != '-' && c != '_', "")
+    })
 }
 
 /// Code without comments and without what is for tests only.
