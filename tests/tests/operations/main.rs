@@ -7,6 +7,7 @@ mod callers;
 mod doctor;
 mod every_route;
 mod kubernetes;
+mod manual;
 mod monitoring;
 mod recovery_kit;
 mod support;
