@@ -49,54 +49,53 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at latest --to-cluster-file new-cluster.uris\n")]
 #[command(group(ArgGroup::new("destination").required(true).args(["to_uri", "to_uri_file", "to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])))]
 pub struct Restore {
-    /// Deployment; a sharded cluster as its routers show it, or one of its replica sets as DEPLOYMENT/SET [default: the only
-    /// one]
+    /// Deployment to restore, or DEPLOYMENT/SET for one replica set of a sharded cluster [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
-    /// Point in time: latest, 15:25, 'yesterday 15:00', '2026-11-22 10:33' (local time, or with a zone), -15m, a snapshot's
-    /// id or its end, or an oplog position T,I
+    /// Point in time: latest, 15:25, 'yesterday 15:00', '2026-11-22 10:33' (local time, or with a zone), -15m, a
+    /// snapshot id or its suffix, or an oplog position T,I
     #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
     at: At,
-    /// Into a running MongoDB. A password in it can be read by other users of the machine; leave it out to be asked for it, or
-    /// use --to-uri-file
+    /// Restore to the MongoDB deployment at this URI. Other local users can see a password here; omit it to be
+    /// prompted, or use --to-uri-file
     #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
     to_uri: Option<String>,
-    /// Into the running MongoDB whose connection string this file holds; - for standard input
+    /// Read --to-uri from this file; - for standard input
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
-    /// A sharded cluster into a new one: fresh replica sets, one for each shard and one for the config servers. Passwords in
-    /// them can be read by other users of the machine; leave them out to be asked for them, or use --to-cluster-file
+    /// Restore to a new sharded cluster: one empty replica set for each shard and one for the config servers. Other
+    /// local users can see passwords here; omit them to be prompted, or use --to-cluster-file
     #[arg(long, value_name = "MEMBER=URI", value_parser = uri::target, value_delimiter = ' ')]
     #[arg(env = "HEADWATER_TARGET_CLUSTER", hide_env_values = true)]
     to_cluster: Vec<Option<Target>>,
-    /// The same from a file that has a line MEMBER=URI for each replica set; - for standard input
+    /// Read --to-cluster from this file, one MEMBER=URI per line; - for standard input
     #[arg(long, value_name = "FILE")]
     to_cluster_file: Option<PathBuf>,
-    /// Into a directory in mongodump's format
+    /// Write a directory in mongodump format
     #[arg(long, value_name = "DIR")]
     to_dir: Option<PathBuf>,
-    /// Into an archive in mongodump's format; - for standard output
+    /// Write an archive in mongodump format; - for standard output
     #[arg(long, value_name = "FILE")]
     to_archive: Option<PathBuf>,
-    /// Into a new data directory on which mongod starts; the fastest way for a large database
+    /// Write a new data directory for mongod; the fastest way to restore a large database
     #[arg(long, value_name = "DIR", value_parser = typed::path())]
     to_dbpath: Option<PathBuf>,
-    /// Only these namespaces: db.coll, db.* or *; may be given several times
+    /// Only these namespaces: db.coll, db.* or *; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     ns_include: Vec<String>,
-    /// All but these namespaces; may be given several times
+    /// Exclude these namespaces; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     ns_exclude: Vec<String>,
     /// Rename namespaces; a * stands for the same text on both sides
     #[arg(long, value_name = "FROM=TO", value_parser = rename)]
     ns_rename: Vec<Rename>,
-    /// Restore users and roles as well; with --ns-include those of the databases it names
+    /// Also restore users and roles; with --ns-include, only those of the included databases
     #[arg(long)]
     with_users: bool,
-    /// Restore all users and roles, whatever --ns-include says
+    /// Restore all users and roles, regardless of --ns-include
     #[arg(long)]
     all_users: bool,
-    /// Restore the settings of the server as well: default read and write concern, cluster parameters, query settings
+    /// Also restore server settings: default read and write concern, cluster parameters, query settings
     #[arg(long)]
     with_settings: bool,
     /// Turn TTL indexes at the target into ordinary ones, so that nothing expires there
@@ -108,10 +107,10 @@ pub struct Restore {
     /// Accept a target that runs an older version of MongoDB than the source; time series cannot be restored there
     #[arg(long, conflicts_with_all = ["to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])]
     allow_older_target: bool,
-    /// Leave out the ranges of documents that a damaged backup has lost, list them, and end with exit code 12
+    /// Skip and list the document ranges that a damaged backup has lost, and exit with code 12
     #[arg(long)]
     skip_damaged: bool,
-    /// Show what would be done, and change nothing
+    /// Show what would be done, without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
@@ -180,7 +179,7 @@ fn rename(text: &str) -> Result<Rename, String> {
     if from.matches('*').count() == to.matches('*').count() {
         Ok(Rename { from, to })
     } else {
-        Err(format!("{text:?} does not have the same stars on both sides"))
+        Err(format!("{text:?} does not have the same number of * on both sides"))
     }
 }
 
@@ -411,7 +410,7 @@ impl Restore {
         };
         let missing = match (done.left_out.as_slice(), self.destination()) {
             ([], to) if to.is_streamed() => String::new(),
-            ([], _) => "; the target refused nothing".to_owned(),
+            ([], _) => "; the target rejected nothing".to_owned(),
             (parts, _) => {
                 let mut names: Vec<String> = parts
                     .iter()
@@ -476,7 +475,7 @@ async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
             Err(failure) if failure.still_planning => {
-                eprintln!("planning: the changes since the last snapshot are read");
+                eprintln!("planning: reading the changes since the last snapshot");
             }
             answered => return answered,
         }
@@ -511,7 +510,7 @@ pub fn complete(done: &RestoreView) -> Outcome {
         parts => {
             let what = format!("restored all but {parts} of its parts");
             let failure = Failure::new(Exit::Incomplete, format!("restore {} {what}", done.id));
-            Err(failure.help("what is missing is named above; everything else was restored and can be used"))
+            Err(failure.help("the missing parts are listed above; everything else was restored and can be used"))
         }
     }
 }
@@ -549,7 +548,7 @@ fn namespaces_text(plan: &RestorePlanView) -> String {
     let namespaces = table(
         &["in the backup", "at the target", "documents", "data"],
         rows,
-        "No namespace is chosen.",
+        "No namespace is selected.",
     );
     let hidden = plan.namespaces.len().saturating_sub(NAMESPACES_SHOWN) as u64 + plan.namespaces_left_out;
     match hidden {
@@ -573,5 +572,23 @@ mod tests {
         for wrong in ["a.b", "a.b=", "=a.b", "a=b", "a.*=b.c", ""] {
             assert!(rename(wrong).is_err(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn the_plan_matches_its_snapshot() {
+        let line = "headwater restore shop --at latest --to-uri mongodb://spare --drop";
+        let crate::cli::Command::Restore(restore) = crate::cli::Cli::read(line.split(' ')).unwrap().command else {
+            panic!("not a restore");
+        };
+        let plan: RestorePlanView = serde_json::from_value(serde_json::json!({
+            "replica_set": "shop/rs0", "incarnation": 1, "at": { "t": 1795343591, "i": 42 },
+            "base": "snap-1", "base_at": { "t": 1795340000, "i": 1 }, "oplog_slices": 60, "oplog_bytes": 5000000,
+            "namespaces": [{ "from": "shop.orders", "to": "shop.orders", "documents": 1200, "bytes": 800000 }],
+            "dropped": ["shop.orders"], "to": "mongodb://spare",
+        }))
+        .unwrap();
+        // The snapshot must not depend on the machine's time zone.
+        let (local, utc) = (restore_point::position_here(plan.at), restore_point::position(plan.at));
+        crate::cli::texts::assert_snapshot("plan-restore", &restore.plan_text(&plan).replace(&local, &utc));
     }
 }

@@ -33,7 +33,7 @@ pub struct Dbpath {
     /// Name of a new replica set whose members start on copies of the directory, without an initial sync
     #[arg(long, value_name = "NAME", requires = "member", value_parser = typed::text)]
     replica_set: Option<String>,
-    /// Members of that replica set; may be given several times
+    /// Members of that replica set; may be repeated
     #[arg(long, value_name = "HOST:PORT", num_args = 1.., requires = "replica_set", conflicts_with = "cluster_member")]
     member: Vec<String>,
     /// For a new sharded cluster: the servers of each shard and of the config servers. Each gets the directory DIR/MEMBER
@@ -50,10 +50,10 @@ pub struct Dbpath {
     /// Size of the oplog [default: 5 % of the free space, from 990MiB to 50GiB]
     #[arg(long, value_name = "SIZE", requires = "replicated", value_parser = oplog_size)]
     oplog_size: Option<u64>,
-    /// Compressor of collections that name none: snappy, zstd or none [default: snappy]
+    /// Compressor for collections that do not specify one: snappy, zstd or none [default: snappy]
     #[arg(long, value_name = "NAME", value_parser = compressor)]
     compressor: Option<Compressor>,
-    /// Begin even if the data would not fit without compression
+    /// Start even if the data would not fit without compression
     #[arg(long)]
     skip_space_check: bool,
 }
@@ -70,7 +70,7 @@ fn oplog_size(text: &str) -> Result<u64, String> {
     match quantity::bytes(text).map_err(|e| e.to_string())? {
         // Users write the least size of MongoDB as 990MB.
         size @ 990_000_000..=OPLOG_MAX_BYTES => Ok(size.max(OPLOG_BYTES.0)),
-        _ => Err("MongoDB takes 990MiB to 1PiB; write a size with its unit, such as 20GiB".to_owned()),
+        _ => Err("MongoDB accepts 990MiB to 1PiB; write a size with its unit, such as 20GiB".to_owned()),
     }
 }
 
@@ -122,7 +122,7 @@ impl Dbpath {
                     Exit::Usage,
                     "an option for data directories is given without --to-dbpath",
                 );
-                return Err(failure.help("`headwater restore --help` lists these options; leave them out"));
+                return Err(failure.help("`headwater restore --help` lists these options; omit them"));
             }
         };
         let topology = self.topology();
@@ -161,11 +161,12 @@ pub struct BuildIndexes {
     /// Directories that `restore --to-dbpath` has written
     #[arg(value_name = "DIR", required = true, value_parser = typed::path())]
     directories: Vec<PathBuf>,
-    /// The server or replica set that runs on them, or a mongos of their cluster; leave the password out to be asked for it
+    /// Connection string of the server, replica set or mongos that serves these directories; omit the password to be
+    /// prompted
     #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
     #[arg(required_unless_present = "to_uri_file")]
     to_uri: Option<String>,
-    /// File that holds that connection string; - for standard input
+    /// Read --to-uri from this file; - for standard input
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
 }
@@ -207,7 +208,7 @@ pub async fn build_pending(directory: &Path, target: &Target) -> Outcome<Vec<Str
     let file = match std::fs::read(&path) {
         Err(e) if e.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Vec::new(),
         file => file.map_err(|e| {
-            file_fault("read", &path, &e).help("name a directory that `restore --to-dbpath` has written")
+            file_fault("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
         })?,
     };
     let chosen = pending_indexes(&file).map_err(|e| Failure::new(Exit::Failed, format!("{}: {e}", path.display())))?;

@@ -99,7 +99,7 @@ impl Done {
             .unwrap_or_default();
         let mut lines = vec![(
             "servers",
-            format!("MongoDB {servers}, run by the owner of the files, with your settings for logins and TLS"),
+            format!("MongoDB {servers}, run by the owner of the files, with your settings for authentication and TLS"),
         )];
         if !self.repeat.is_empty() {
             lines.push((
@@ -141,7 +141,7 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
         }
         if index.unique {
             warnings.insert(format!(
-                "the unique {name} rejects no duplicates until it is built: keep applications away"
+                "the unique {name} is not enforced until it is built: keep applications disconnected"
             ));
         }
     }

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOOKS_THAT_MAY_FAIL: u32 = 120;
 
 /// The advice for a restore without a daemon, which nothing can resume.
-const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop begins again";
+const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop starts over";
 
 /// Shows the progress of a restore until it ends. Ctrl-C ends this command, not the restore.
 pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
@@ -46,8 +46,8 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
                 failed = 0;
                 if view.state == RestoreState::Running && view.error != held_up_by {
                     let cancel = match client.is_of_own_process {
-                        true => "tried again until this command is interrupted".to_owned(),
-                        false => format!("tried again until `headwater restores cancel {id}`"),
+                        true => "retrying until this command is interrupted".to_owned(),
+                        false => format!("retrying until `headwater restores cancel {id}`"),
                     };
                     if let Some(why) = &view.error {
                         progress.say(&format!("held up: {why} ({cancel})"));
@@ -98,7 +98,7 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
             } else {
                 Exit::Failed
             };
-            let why = view.error.unwrap_or_else(|| "the daemon did not say why".to_owned());
+            let why = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
             let failure = Failure::new(exit, format!("restore {} failed: {why}", view.id));
             let help = format!(
                 "fix the cause, then continue where it stopped with `headwater restores resume {}`",

@@ -92,7 +92,7 @@ impl Directories {
     /// Rejects a plan that cannot succeed on this machine.
     pub fn check(&self, plan: &RestorePlanView) -> Outcome {
         servers_for(plan.feature_compatibility.as_deref().unwrap_or("unknown")).map_err(|e| failure(&self.root, e))?;
-        let help = "free some space or choose another disk; --skip-space-check tries all the same";
+        let help = "free some space or choose another disk; --skip-space-check tries anyway";
         match self.checks_space {
             true => check_space(&self.root, plan).map_err(|failure| failure.help(help)),
             false => Ok(()),

@@ -226,8 +226,9 @@ pub(super) fn doubts<D: ?Sized>(members: &Members, at: &At, catalog: &Catalog<D>
                 .flat_map(|known| known.present());
             let new = present
                 .filter(|(set, _)| *set != config.set() && !catalog.routing.shards().values().any(|had| had == *set));
-            let remark =
-                |set| format!("the latest instant lies before {set} became a shard, whose backup is not complete yet");
+            let remark = |set| {
+                format!("the latest point in time is before {set} became a shard, whose backup is not complete yet")
+            };
             new.map(|(set, _)| remark(set)).collect()
         }
         At::Position(_) | At::WallClock(_) => Vec::new(),
@@ -289,9 +290,9 @@ pub(super) async fn reject_incomplete<D: Source + ?Sized>(
         }
     }
     let nearest = match &nearest[..] {
-        [] => "no whole instant was found near it".to_owned(),
-        [one] => format!("the nearest whole instant is {one}"),
-        both => format!("the nearest whole instants are {}", both.join(" and ")),
+        [] => "no complete point in time was found near it".to_owned(),
+        [one] => format!("the nearest complete point in time is {one}"),
+        both => format!("the nearest complete points in time are {}", both.join(" and ")),
     };
     Err(refused(format!(
         "{name} is incomplete at {at}: {why}; {nearest}. A restore with --ns-exclude leaves it out, and a restore of one member \

@@ -50,7 +50,8 @@ pub(super) fn left_out<'a>(
         lines.push(format!("so are {more} more ranges"));
     }
     let message = format!(
-        "the backup is damaged: {}. --skip-damaged restores the rest; another instant may be whole, see `headwater timeline`",
+        "the backup is damaged: {}. --skip-damaged restores the rest; another point in time may be intact, see \
+         `headwater timeline`",
         lines.join("; ")
     );
     Err(Refusal::new(RefusalKind::NotRestorable, message))

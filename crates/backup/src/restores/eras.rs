@@ -180,7 +180,8 @@ pub(super) async fn cluster_time(members: &Members, at: &At) -> Result<At, Refus
             };
             match members.sets.values().find(is_alone) {
                 Some(set) => Err(refused(format!(
-                    "snapshot {id} has only the member {0}: name {0} in place of the cluster, or choose a snapshot of the cluster",
+                    "snapshot {id} has only the member {0}: specify {0} instead of the cluster, or choose a snapshot \
+                     of the cluster",
                     set.id
                 ))),
                 None => Ok(at.clone()),
@@ -231,7 +232,7 @@ async fn latest(members: &Members) -> Result<At, Refusal> {
             }
         }
     }
-    let message = "there is no instant yet at which every member can be restored: wait for the first checkpoint";
+    let message = "there is no point in time yet at which every member can be restored: wait for the first checkpoint";
     Err(refused(message.to_owned()))
 }
 

@@ -72,7 +72,8 @@ impl Members {
     pub(super) fn behind(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
         self.sets.get(set).ok_or_else(|| {
             refused(format!(
-                "shard {shard} was in the cluster then, and there is no backup of it; choose an instant from `headwater timeline`"
+                "shard {shard} was in the cluster then, and there is no backup of it; choose a point in time from \
+                 `headwater timeline`"
             ))
         })
     }

@@ -106,7 +106,7 @@ pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Memb
     let restore = restore.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("there is no restore {id}")))?;
     let request = stored_request(id, &restore)?.request;
     if request.to.is_streamed() {
-        let message = format!("restore {id} goes to files, which are sent whole or not at all: run its command again");
+        let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
         return Err(Refusal::new(RefusalKind::Conflict, message));
     }
     replan_if_overtaken(async || {

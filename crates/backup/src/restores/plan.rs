@@ -174,7 +174,7 @@ pub(super) fn differed(set: &ReplicaSetContext, plan: &Plan) -> Option<String> {
     let state = set.ctx.control.state();
     let repair = state.repair_after(&set.id, plan.incarnation(), plan.until)?;
     Some(format!(
-        "the backup of {} differed from the source until {}, possibly at this instant too ({})",
+        "the backup of {} differed from the source until {}, possibly at this point in time too ({})",
         set.id, repair.at.ts, repair.example
     ))
 }

@@ -71,7 +71,8 @@ where
     let deployment = subject.anchor().id.deployment();
     let place = reads.places.try_take(deployment.as_str()).ok_or_else(|| {
         let message = format!(
-            "this daemon answers too many requests about the past already: it allows {} for one deployment, and {} in all",
+            "this daemon is already serving too many point-in-time requests: it allows {} for one deployment, and {} \
+             in all",
             limits::PAST_READS_MAX,
             limits::PAST_READS_OF_ALL_MAX
         );
