@@ -1,10 +1,11 @@
 //! The setting `store.copies`: a list in the settings file, and the same YAML as the text of its variable.
 
-use headwater_model::{DeploymentName, StoreUri, limits, redact, written};
+use headwater_model::{DeploymentName, StoreUri, limits, written};
 use serde::{Deserialize, Serialize};
 
 use crate::quantity::{days, hours, months, weeks};
 use crate::settings::{on_or_off, time_between};
+use crate::yaml;
 
 /// With this interval, the oplog is in a copy within five minutes even if one transfer fails.
 const DEFAULT_INTERVAL: &str = "2m";
@@ -55,10 +56,7 @@ pub struct WrittenCopy {
 
 /// The entries in the text of the setting.
 pub fn written_copies(text: &str) -> Result<Vec<WrittenCopy>, String> {
-    if text.is_empty() {
-        return Ok(Vec::new());
-    }
-    serde_saphyr::from_str(text).map_err(|e| redact::text(&e.without_snippet().to_string()))
+    Ok(yaml::read(text)?.unwrap_or_default())
 }
 
 /// Reads and checks the setting.
@@ -89,7 +87,7 @@ fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
     if matches!(uri, StoreUri::Mongodb(_)) || uri.as_of().is_some() {
         return Err("its uri must be a directory, or a bucket without asOf".to_owned());
     }
-    let extend_locks = on_or_off(entry.extend_locks.as_deref().unwrap_or("off"))?;
+    let extend_locks = on_or_off(entry.extend_locks.as_deref().map_or("off", written::value))?;
     if extend_locks && !matches!(uri, StoreUri::S3(_)) {
         return Err(format!(
             "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn extendLocks off"
@@ -100,13 +98,17 @@ fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
         name: name.to_string(),
         uri,
         retention: Tiers {
-            base: tiers.base.as_deref().map(days).transpose()?,
-            daily: tiers.daily.as_deref().map(days).transpose()?,
-            weekly: tiers.weekly.as_deref().map(weeks).transpose()?,
-            monthly: tiers.monthly.as_deref().map(months).transpose()?,
-            window: tiers.window.as_deref().map(hours).transpose()?,
+            base: tiers.base.as_deref().map(written::value).map(days).transpose()?,
+            daily: tiers.daily.as_deref().map(written::value).map(days).transpose()?,
+            weekly: tiers.weekly.as_deref().map(written::value).map(weeks).transpose()?,
+            monthly: tiers.monthly.as_deref().map(written::value).map(months).transpose()?,
+            window: tiers.window.as_deref().map(written::value).map(hours).transpose()?,
         },
-        interval_seconds: time_between(entry.interval.as_deref().unwrap_or(DEFAULT_INTERVAL), "1s", "1h")? / 1000,
+        interval_seconds: time_between(
+            entry.interval.as_deref().map_or(DEFAULT_INTERVAL, written::value),
+            "1s",
+            "1h",
+        )? / 1000,
         extend_locks,
     })
 }

@@ -10,6 +10,7 @@ use crate::copies::WrittenCopy;
 use crate::keys::{ALERTS_EMAIL, CLUSTER_JOIN, KEYS, Key, STORE_COPIES};
 use crate::settings::SettingsError;
 use crate::suggest::nearest;
+use crate::yaml;
 
 /// One value as written, and its line in the file, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,18 +23,12 @@ pub struct FileValue {
 
 /// Parses a file into values by path. `name` is only used in errors.
 pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>, SettingsError> {
-    if is_empty(text) {
-        return Ok(BTreeMap::new());
-    }
-    // Text copied from a web page may contain no-break spaces, which YAML does not accept as spaces.
-    let text = &text.replace('\u{a0}', " ");
-    let found: Found = serde_saphyr::from_str(text).map_err(|e| SettingsError::Syntax {
+    let found: Option<Found> = yaml::read(text).map_err(|fault| SettingsError::Syntax {
         file: name.to_owned(),
-        // The lines around the error may contain a password.
-        fault: e.without_snippet().to_string(),
+        fault,
     })?;
     let mut values = BTreeMap::new();
-    for (path, value) in found.0 {
+    for (path, value) in found.into_iter().flat_map(|found| found.0) {
         let last = path.rsplit('.').next().unwrap_or(&path);
         let line = value.as_ref().map_or_else(|| line_of(text, last), |value| value.line);
         let Some(key) = Key::named(&path) else {
@@ -175,11 +170,6 @@ impl<'de> Visitor<'de> for Section<'_> {
     }
 }
 
-fn is_empty(text: &str) -> bool {
-    text.lines()
-        .all(|line| matches!(line.trim_start().chars().next(), None | Some('#')) || line.trim() == "---")
-}
-
 /// The line of a key, counted from 1.
 fn line_of(text: &str, key: &str) -> u64 {
     let at = text
@@ -191,7 +181,7 @@ fn line_of(text: &str, key: &str) -> u64 {
 fn unknown(origin: String, key: &str, meant: Option<&str>) -> SettingsError {
     SettingsError::UnknownKey {
         origin,
-        key: key.to_owned(),
+        key: yaml::without_uris(key),
         meant: meant.map(str::to_owned),
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! - [`keys`]: the table of keys, with the environment variable of each.
 //! - [`file`](mod@file): parses a settings file into values with line numbers.
+//! - [`yaml`]: what all YAML files of the program share.
 //! - [`quantity`]: durations and byte counts as people write them.
 //! - [`channels`]: the settings of channels that notify people of alerts.
 //! - [`copies`]: the list of second copies.
@@ -18,5 +19,6 @@ pub mod keys;
 pub mod quantity;
 pub mod settings;
 mod suggest;
+pub mod yaml;
 
 pub use settings::{MasterKeySource, Settings, SettingsError, Sources, Tls, agent_read_rate};

@@ -389,7 +389,8 @@ fn seconds(lookup: &Lookup<'_>, key: Key, default: u64, least: &str) -> Result<u
     lookup.get(key, default, |text| Ok(time_between(text, least, "52w")? / 1000))
 }
 
-pub(crate) fn on_or_off(text: &str) -> Result<bool, String> {
+/// Parses a switch.
+pub fn on_or_off(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "yes" => Ok(true),
         "off" | "false" | "no" => Ok(false),
