@@ -133,7 +133,7 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
     const HELP: &str = "write a line such as sh0=mongodb://USER:PASSWORD@HOST:PORT/ for every member of the cluster";
     let mut targets = Vec::new();
     let text = text_of(path)?;
-    for (line, text) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (line, text) in text.lines().enumerate() {
         for pair in text.split_whitespace() {
             // The error does not quote the file, which may hold a secret.
             let found = target(pair).map_err(|_| {
@@ -154,13 +154,13 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
 
 /// Reads a file with connection strings; `-` is standard input.
 fn text_of(path: &Path) -> Outcome<String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     match path.as_os_str() == "-" {
-        true => std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_string(&mut text),
-        false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_string(&mut text)),
+        true => std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_end(&mut bytes),
+        false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes)),
     }
-    .map_err(|e| file_fault("read the connection string from", path, &e))?;
-    Ok(text)
+    .and_then(|_| written::text(&bytes).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e)))
+    .map_err(|e| file_fault("read the connection string from", path, &e))
 }
 
 #[cfg(test)]
@@ -177,6 +177,8 @@ mod tests {
         };
         assert_eq!(read("mongodb://u:p@h/\n").unwrap(), "mongodb://u:p@h/");
         assert_eq!(read(" \"mongodb+srv://u:p@h\"\r\n").unwrap(), "mongodb+srv://u:p@h");
+        let utf16: String = "mongodb://h\r\n".chars().flat_map(|c| [c, '\0']).collect();
+        assert_eq!(read(&utf16).unwrap(), "mongodb://h");
         for wrong in ["", "hush", "mongodb://a\nmongodb://b\n"] {
             let failure = read(wrong).unwrap_err();
             assert_eq!(failure.exit, Exit::Usage, "{wrong:?}");
