@@ -56,7 +56,7 @@ pub use past::Past;
 pub use present::Presence;
 pub use restores::Restores;
 use router::Router;
-pub use schedule::Schedules;
+pub use schedule::{Schedules, check_schedule};
 use server::Server;
 pub use snapshots::Snapshots;
 pub use start::{Daemon, Environment, StartError, StartOptions, start};

@@ -11,7 +11,7 @@ use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
 use headwater_cluster::retention::{RetentionPlan, Tier};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::timetable::ReferenceTime;
-use headwater_cluster::{Command, GroomReport, Grooming, Retention, State};
+use headwater_cluster::{Command, GroomReport, Grooming, Response, Retention, State};
 use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -189,6 +189,26 @@ impl Schedules {
         }
         self.grooms(name).await
     }
+}
+
+/// Checks the schedule of a deployment that need not exist yet, by setting it in an empty control state.
+pub fn check_schedule(name: &DeploymentName, change: &ScheduleChange) -> Result<(), String> {
+    let run = |state: &mut State, command| match headwater_cluster::apply(state, &command) {
+        Response::Refused { message, .. } => Err(message),
+        _ => Ok(()),
+    };
+    let placeholder = Command::AddDeployment {
+        name: name.clone(),
+        uri: "mongodb://".to_owned(),
+        snapshot_interval_s: 3600,
+        created_ms: 0,
+        key: None,
+        directory: None,
+    };
+    let mut state = State::default();
+    run(&mut state, placeholder)?;
+    let command = change_command(&state, name, change, 0).map_err(|refusal| refusal.message)?;
+    run(&mut state, command)
 }
 
 /// The command that changes a schedule. Settings that the request leaves out stay as they are.
