@@ -1,0 +1,138 @@
+//! `headwater apply`: makes deployments and schedules match a file. [`file`](mod@file) reads it, [`plan`] decides, and this
+//! module sends the requests.
+
+mod file;
+mod plan;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_host::real::read_text;
+use headwater_model::DeploymentName;
+use headwater_protocol::admin::{DeploymentView, SourceChanged};
+use headwater_protocol::retention::ScheduleView;
+
+use crate::cli::{complete, schedule, typed, uri};
+use crate::output::Format;
+use file::{Origin, Wanted};
+use plan::{Current, Entry, Request};
+use report::Report;
+
+const DEPLOYMENTS: &str = "/api/v1/deployments";
+
+/// Make deployments and schedules match a YAML file.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater apply -f deployments.yaml --dry-run
+  headwater apply -f deployments.yaml\n")]
+pub struct Apply {
+    /// YAML file with the deployments, as described in docs/guides/apply.md; - for standard input
+    #[arg(short, long, value_name = "FILE", value_parser = typed::path())]
+    file: PathBuf,
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Accept a different source for this deployment: a new initial sync starts, and the snapshots stay
+    #[arg(long, value_name = "NAME", add = complete::deployments())]
+    new_source: Vec<DeploymentName>,
+}
+
+impl Apply {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let wanted = self.read()?;
+        let mut others: Vec<DeploymentView> = client.get(DEPLOYMENTS).await?;
+        let mut entries = Vec::new();
+        for one in &wanted {
+            let current = match others.iter().position(|view| view.name == one.name) {
+                Some(at) => Some(current(client, others.remove(at), one).await?),
+                None => None,
+            };
+            entries.push(plan::of(one, current.as_ref(), self.new_source.contains(&one.name)));
+        }
+        let mut outcome = plan::check(&entries);
+        if outcome.is_ok() && !self.dry_run {
+            // One source that is down must not leave the other deployments unprotected.
+            for entry in &mut entries {
+                let sent = send(client, entry).await;
+                entry.applied = sent.is_ok();
+                entry.errors.extend(sent.clone().err().map(|failure| failure.message));
+                outcome = outcome.and(sent.map_err(|failure| Failure {
+                    message: format!("cannot apply {}: {}", entry.name, failure.message),
+                    ..failure
+                }));
+            }
+        }
+        let report = Report {
+            dry_run: self.dry_run,
+            deployments: entries,
+            not_in_file: others.into_iter().map(|view| view.name).collect(),
+        };
+        format.print(&report, Report::text).and(outcome)
+    }
+
+    fn read(&self) -> Outcome<Vec<Wanted>> {
+        let path = if self.file == Path::new("-") {
+            Path::new("/dev/stdin")
+        } else {
+            &self.file
+        };
+        let text = read_text(path).map_err(|e| file_fault("read", path, &e))?;
+        let fetch = |origin: Origin<'_>| match origin {
+            Origin::File(name) => uri::from_file(&self.file.with_file_name(name)).map_err(|failure| failure.message),
+            Origin::Variable(name) => {
+                typed::variable(name).ok_or_else(|| format!("the variable {name} is unset or empty"))
+            }
+        };
+        let invalid = |fault: String| {
+            Failure::new(Exit::Usage, format!("{}: {fault}", path.display()))
+                .help("nothing was changed; docs/guides/apply.md describes the file")
+        };
+        let wanted = file::parse(&text, &fetch).map_err(invalid)?;
+        match self
+            .new_source
+            .iter()
+            .find(|name| wanted.iter().all(|one| one.name != **name))
+        {
+            Some(name) => Err(invalid(format!("--new-source names {name}, which is not in the file"))),
+            None => Ok(wanted),
+        }
+    }
+}
+
+async fn current(client: &Client, deployment: DeploymentView, wanted: &Wanted) -> Outcome<Current> {
+    let route = format!("{DEPLOYMENTS}/{}/schedule", wanted.name);
+    Ok(Current {
+        deployment,
+        schedule: client.get(&route).await?,
+        preview: schedule::tried(client, &route, &wanted.schedule).await?,
+    })
+}
+
+async fn send(client: &Client, entry: &mut Entry) -> Outcome {
+    let route = format!("{DEPLOYMENTS}/{}", entry.name);
+    for request in &entry.requests {
+        match request {
+            Request::Add(body) => {
+                let view: DeploymentView = client.post(DEPLOYMENTS, body).await?;
+                entry.notes.extend(view.remarks);
+                entry.notes.extend(view.unreached);
+            }
+            Request::Source(body) => {
+                let changed: SourceChanged = client.post(&format!("{route}/source"), body).await?;
+                entry.notes.extend(changed.deployment.remarks);
+                entry.notes.extend(changed.untried);
+            }
+            Request::Schedule(body) => {
+                let _: ScheduleView = client.post(&format!("{route}/schedule"), body).await?;
+            }
+        }
+    }
+    Ok(())
+}

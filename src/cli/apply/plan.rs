@@ -1,0 +1,203 @@
+//! Decides what `apply` does with a deployment. No request that it can plan deletes a backup.
+
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_config::quantity::duration_text;
+use headwater_model::{DeploymentName, redact};
+use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView};
+use headwater_protocol::retention::{ScheduleChange, ScheduleView};
+use serde::Serialize;
+
+use super::file::Wanted;
+
+/// What the daemons report about an existing deployment.
+pub struct Current {
+    pub deployment: DeploymentView,
+    pub schedule: ScheduleView,
+    /// The schedule with the values of the file, in the daemon's spelling: `UTC` equals `+00:00`.
+    pub preview: ScheduleView,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    Add,
+    Update,
+    Unchanged,
+}
+
+/// A setting that differs, by its key in the file.
+#[derive(Serialize)]
+pub struct Change {
+    pub key: &'static str,
+    pub from: Option<String>,
+    pub to: String,
+}
+
+pub enum Request {
+    /// The API reveals neither credentials nor options, so an existing deployment is added again. The daemon compares the
+    /// connection strings, and does nothing if they are equal.
+    Add(AddDeployment),
+    Source(ChangeSource),
+    Schedule(ScheduleChange),
+}
+
+/// The plan for one deployment, and later its result.
+#[derive(Serialize)]
+pub struct Entry {
+    pub name: DeploymentName,
+    pub action: Action,
+    pub changes: Vec<Change>,
+    pub notes: Vec<String>,
+    pub errors: Vec<String>,
+    pub applied: bool,
+    /// These hold the password.
+    #[serde(skip)]
+    pub requests: Vec<Request>,
+}
+
+/// Plans one deployment.
+pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry {
+    let (before, after) = match current {
+        Some(current) => (complete(&current.schedule), complete(&current.preview)),
+        None => (ScheduleChange::default(), wanted.schedule.clone()),
+    };
+    let known = current.map(|current| &current.deployment);
+    let shown = redact::uri(&wanted.uri);
+    let is_moved = known.is_some_and(|known| known.uri != shown || new_source);
+    let mut requests = vec![match is_moved {
+        true => Request::Source(ChangeSource {
+            uri: wanted.uri.clone(),
+            new_source,
+        }),
+        false => Request::Add(AddDeployment {
+            name: wanted.name.clone(),
+            uri: wanted.uri.clone(),
+            snapshot_interval_seconds: after.interval_seconds.filter(|_| known.is_none()),
+            encrypt: wanted.encrypt,
+            stop_balancer: known.is_none() && after.stop_balancer == Some(true),
+        }),
+    }];
+    if before != after {
+        requests.push(Request::Schedule(schedule_request(&wanted.schedule, &before, &after)));
+    }
+    let old = settings(
+        known.map(|known| known.uri.clone()),
+        known.map(|known| known.encryption.is_some()),
+        &before,
+    );
+    let changes: Vec<Change> = std::iter::zip(old, settings(Some(shown), wanted.encrypt, &after))
+        .filter(|(old, new)| old != new)
+        .filter_map(|((key, from), (_, to))| Some(Change { key, from, to: to? }))
+        .collect();
+    Entry {
+        name: wanted.name.clone(),
+        action: match known {
+            None => Action::Add,
+            Some(_) if is_moved || !changes.is_empty() => Action::Update,
+            Some(_) => Action::Unchanged,
+        },
+        changes,
+        notes: current.map_or_else(Vec::new, |current| notes(current, new_source)),
+        errors: current.map_or_else(Vec::new, |current| conflicts(wanted, current)),
+        applied: false,
+        requests,
+    }
+}
+
+/// Rejects the whole plan if any part of it has a conflict.
+pub fn check(entries: &[Entry]) -> Outcome {
+    match entries
+        .iter()
+        .find_map(|entry| Some((&entry.name, entry.errors.first()?)))
+    {
+        Some((name, error)) => {
+            Err(Failure::new(Exit::Conflict, format!("cannot apply {name}: {error}")).help("no deployment was changed"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Leaves out an unchanged reference time: after a change to summer time the daemon would take it for a new one.
+fn schedule_request(wanted: &ScheduleChange, before: &ScheduleChange, after: &ScheduleChange) -> ScheduleChange {
+    let mut request = wanted.clone();
+    if (&before.reference, &before.zone) == (&after.reference, &after.zone) {
+        (request.reference, request.zone) = (None, None);
+    }
+    request
+}
+
+fn conflicts(wanted: &Wanted, current: &Current) -> Vec<String> {
+    let mut found = Vec::new();
+    if wanted
+        .encrypt
+        .is_some_and(|encrypt| encrypt != current.deployment.encryption.is_some())
+    {
+        found.push("encryption is fixed when a deployment is added. Correct `encrypt`, or use a new name".to_owned());
+    }
+    // A deployment that no agent has reached has nothing to lose.
+    let has_backups = !current.deployment.replica_sets.is_empty() || !current.schedule.snapshots.is_empty();
+    let hours = current.preview.point_in_time_window_hours;
+    if has_backups && hours < current.schedule.point_in_time_window_hours {
+        found.push(format!(
+            "a shorter point-in-time window deletes oplog, and apply never deletes a backup. If you intend it, run \
+             `headwater schedule set {} --window {hours}h` first",
+            wanted.name
+        ));
+    }
+    found
+}
+
+fn notes(current: &Current, new_source: bool) -> Vec<String> {
+    let tiers = |view: &ScheduleView| {
+        [
+            view.snapshot_retention_days,
+            view.daily_snapshot_retention_days,
+            view.weekly_snapshot_retention_weeks,
+            view.monthly_snapshot_retention_months,
+        ]
+    };
+    let is_shorter = std::iter::zip(tiers(&current.schedule), tiers(&current.preview)).any(|(old, new)| new < old);
+    let is_stopped = current.deployment.state == DeploymentState::Stopped;
+    let notes = [
+        is_shorter.then_some("the shorter retention applies to new snapshots; existing ones keep their expiry dates"),
+        new_source.then_some("a new initial sync starts, and the snapshots stay"),
+        is_stopped.then_some(
+            "the backup was stopped; unless it only lacked its password after a recovery, it needs `headwater deployment restart`",
+        ),
+    ];
+    notes.into_iter().flatten().map(str::to_owned).collect()
+}
+
+fn complete(view: &ScheduleView) -> ScheduleChange {
+    ScheduleChange {
+        interval_seconds: Some(view.interval_seconds),
+        reference: Some(view.reference.clone()),
+        zone: Some(view.zone.clone()),
+        snapshot_retention_days: Some(view.snapshot_retention_days),
+        daily_snapshot_retention_days: Some(view.daily_snapshot_retention_days),
+        weekly_snapshot_retention_weeks: Some(view.weekly_snapshot_retention_weeks),
+        monthly_snapshot_retention_months: Some(view.monthly_snapshot_retention_months),
+        point_in_time_window_hours: Some(view.point_in_time_window_hours),
+        stop_balancer: Some(view.stop_balancer),
+    }
+}
+
+/// Every setting as the file would spell it.
+fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> [(&'static str, Option<String>); 11] {
+    let period = |count: Option<u32>, unit: &str| count.map(|count| format!("{count}{unit}"));
+    let interval = of.interval_seconds.map(|s| duration_text(s.saturating_mul(1000)));
+    [
+        ("uri", uri),
+        ("encrypt", encrypt.map(|on| on.to_string())),
+        ("schedule.interval", interval),
+        ("schedule.referenceTime", of.reference.clone()),
+        ("schedule.zone", of.zone.clone()),
+        ("schedule.stopBalancer", of.stop_balancer.map(|on| on.to_string())),
+        ("retention.base", period(of.snapshot_retention_days, "d")),
+        ("retention.daily", period(of.daily_snapshot_retention_days, "d")),
+        ("retention.weekly", period(of.weekly_snapshot_retention_weeks, "w")),
+        ("retention.monthly", period(of.monthly_snapshot_retention_months, "mo")),
+        ("retention.window", period(of.point_in_time_window_hours, "h")),
+    ]
+}
