@@ -3,6 +3,7 @@
 mod access;
 mod agent;
 mod alerts;
+mod apply;
 mod archive;
 mod check;
 mod cluster;
@@ -102,6 +103,8 @@ enum Command {
     /// Add, update and remove the deployments to back up
     #[command(subcommand)]
     Deployment(deployment::Deployment),
+    /// Make deployments, schedules and filters match a YAML file
+    Apply(apply::Apply),
     /// Show backup status
     Status(status::Status),
     /// Show what can be restored
@@ -264,6 +267,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Daemon(daemon) => on_runtime(daemon.run(global)),
         Command::Agent(agent) => on_runtime(agent.run(global)),
         Command::Deployment(deployment) => ask(global, deployment, deployment::Deployment::run),
+        Command::Apply(apply) => ask(global, apply, apply::Apply::run),
         Command::Status(status) => ask(global, status, status::Status::run),
         Command::Timeline(timeline) => read(global, store, timeline, timeline::Timeline::run),
         Command::Snapshot(snapshot) => read(global, store, snapshot, snapshot::Snapshot::run),

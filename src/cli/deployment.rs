@@ -158,7 +158,7 @@ impl Filter {
     }
 }
 
-fn interval_seconds(text: &str) -> Result<u64, String> {
+pub(super) fn interval_seconds(text: &str) -> Result<u64, String> {
     let ms = milliseconds(text).map_err(|e| e.to_string())?;
     if ms < 60_000 {
         Err(format!("{text} is too short; the minimum is one minute"))

@@ -7,7 +7,7 @@ use crate::output::wrapped;
 /// Headings and their commands, in the order of the help.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run Headwater", &["quickstart", "daemon", "agent"]),
-    ("Back up", &["deployment", "schedule", "snapshot"]),
+    ("Back up", &["deployment", "apply", "schedule", "snapshot"]),
     ("Monitor", &["status", "alerts", "verify", "doctor"]),
     (
         "Inspect past data",

@@ -98,13 +98,13 @@ fn seconds(text: &str) -> Result<u64, String> {
 
 /// A time of day, and the time zone if one was written after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Reference {
-    time: String,
-    zone: Option<String>,
+pub(super) struct Reference {
+    pub time: String,
+    pub zone: Option<String>,
 }
 
 /// Gives the hour two digits, as the service wants it. Whether the time and the zone exist is checked by the service.
-fn reference(text: &str) -> Result<Reference, String> {
+pub(super) fn reference(text: &str) -> Result<Reference, String> {
     let mut parts = text.split_whitespace();
     let time = parts.next().ok_or("the time of day is missing, such as 02:00")?;
     let zone = parts.next().map(str::to_owned);
@@ -177,7 +177,7 @@ impl Schedule {
 
 /// The schedule as a change would make it. The request is a GET, so that an old service, which ignores the change, does not
 /// carry it out.
-async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
+pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
     let change = serde_json::to_string(change).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
     let change = utf8_percent_encode(&change, NON_ALPHANUMERIC);
     let view: ScheduleView = client.get(&format!("{place}?change={change}")).await?;
