@@ -1,10 +1,13 @@
+# Rendered from the Helm chart.
+---
+# Source: headwater/templates/agents.yaml
 # An agent has no port, and so no probes: the daemons raise an alert if none reports.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: headwater-agent
 spec:
-  # For each source one agent works, and the other is in reserve.
+  # For each source one agent works, and the others stand by.
   replicas: 2
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
@@ -21,12 +24,13 @@ spec:
       # Kubernetes would set variables that begin with HEADWATER_, as settings do.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -40,15 +44,18 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 250m
+              memory: 384Mi
           args:
             - agent
             - --service=http://headwater-0.headwater-nodes:7480,http://headwater-1.headwater-nodes:7480,http://headwater-2.headwater-nodes:7480
             - --key-file=/etc/headwater/agent.key
             - --id-file=/var/lib/headwater/agent.id
             - --log-format=json
-          resources:
-            requests: {cpu: 250m, memory: 384Mi}
-            limits: {memory: 1Gi}
           volumeMounts:
             - {name: state, mountPath: /var/lib/headwater}
             - {name: key, mountPath: /etc/headwater, readOnly: true}

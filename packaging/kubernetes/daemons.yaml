@@ -1,3 +1,6 @@
+# Rendered from the Helm chart.
+---
+# Source: headwater/templates/daemons.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -15,7 +18,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7480"}
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7480"
+        prometheus.io/scheme: http
     spec:
       # The hand-over takes up to 5 s for each replica set, and open requests get 10 s.
       terminationGracePeriodSeconds: 90
@@ -23,12 +29,13 @@ spec:
       # Kubernetes would set variables that begin with HEADWATER_, as settings do.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -42,6 +49,12 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          resources:
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           args:
             - daemon
             - --bootstrap
@@ -61,34 +74,29 @@ spec:
             - {name: http, containerPort: 7480}
           # A new node opens its port when its cluster and its store have answered.
           startupProbe:
-            httpGet: {path: /livez, port: http}
+            httpGet: {path: /livez, port: http, scheme: HTTP}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: HTTP}
             periodSeconds: 5
             timeoutSeconds: 5
           # Two minutes are longer than any pause of a machine that is only overloaded.
           livenessProbe:
-            httpGet: {path: /livez, port: http}
+            httpGet: {path: /livez, port: http, scheme: HTTP}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
-          # Enough for about 2 TiB of data: see "Sizing" in docs/guides/cluster.md.
-          resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 4Gi}
           volumeMounts:
             - {name: state, mountPath: /var/lib/headwater}
-            - {name: settings, mountPath: /etc/headwater, readOnly: true}
+            - {name: secrets, mountPath: /etc/headwater, readOnly: true}
       volumes:
-        - name: settings
+        - name: secrets
           secret: {secretName: headwater, defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: state
       spec:
         accessModes: [ReadWriteOnce]
-        # The control state is small; restores write temporary files here.
         resources: {requests: {storage: 20Gi}}

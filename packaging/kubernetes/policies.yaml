@@ -1,23 +1,7 @@
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: headwater
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+# Rendered from the Helm chart.
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: headwater-agent
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: agent}
----
-# Only Headwater's pods and namespaces with the label headwater-client=true reach the daemons. Outgoing connections are
-# not limited, since sources, stores and targets of restores differ everywhere.
+# Source: headwater/templates/policies.yaml
+# Outgoing connections are not limited, since sources, stores and targets of restores differ everywhere.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -31,6 +15,28 @@ spec:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: headwater}
         - namespaceSelector:
-            matchLabels: {headwater-client: "true"}
+            matchLabels:
+              headwater-client: "true"
       ports:
         - {protocol: TCP, port: 7480}
+
+---
+# Source: headwater/templates/policies.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: headwater
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+---
+# Source: headwater/templates/policies.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: headwater-agent
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: agent}

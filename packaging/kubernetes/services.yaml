@@ -1,3 +1,6 @@
+# Rendered from the Helm chart.
+---
+# Source: headwater/templates/services.yaml
 # For users.
 apiVersion: v1
 kind: Service
@@ -8,6 +11,7 @@ spec:
   ports:
     - {name: http, port: 7480, targetPort: http}
 ---
+# Source: headwater/templates/services.yaml
 # A name for each daemon. They must find each other before they are ready.
 apiVersion: v1
 kind: Service

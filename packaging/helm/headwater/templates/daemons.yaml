@@ -1,0 +1,95 @@
+{{- $name := include "headwater.name" . }}
+{{- $scheme := include "headwater.scheme" . }}
+{{- $tls := .Values.tls.existingSecret -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ eq .Values.recovery.mode "run" | ternary 0 .Values.daemons.replicas }}
+  # A daemon is ready only with a majority, so after an outage all must start at once. Updates still go one by one.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  # The others need 2 s to see that a daemon is back, and to hand replica sets over to it.
+  minReadySeconds: 3
+  selector:
+    matchLabels: {{ include "headwater.labels" (list . "daemon") }}
+  template:
+    metadata:
+      labels: {{ include "headwater.labels" (list . "daemon") }}
+      annotations:
+        prometheus.io/scrape: {{ not .Values.prometheus.podMonitor | quote }}
+        prometheus.io/port: "7480"
+        prometheus.io/scheme: {{ $scheme }}
+        {{- if not .Values.settingsFromSecret }}
+        # A daemon reads its settings once, so a change must replace the pods.
+        checksum/settings: {{ include (print .Template.BasePath "/settings.yaml") . | sha256sum | quote }}
+        {{- end }}
+    spec:
+      # The hand-over takes up to 5 s for each replica set, and open requests get 10 s.
+      terminationGracePeriodSeconds: 90
+      {{- include "headwater.pod" (list . .Values.daemons) | nindent 6 }}
+      {{- include "headwater.spread" (list . "daemon") | nindent 6 }}
+      containers:
+        - name: daemon
+          {{- include "headwater.container" (list . .Values.daemons) | nindent 10 }}
+          args:
+            - daemon
+            - --bootstrap
+            - --join={{ include "headwater.addresses" (list . "") }}
+            - --advertise=$(POD_NAME).{{ $name }}-nodes:7480
+            - --listen=0.0.0.0:7480
+            {{- include "headwater.nodeArgs" . | nindent 12 }}
+            - --cluster-key=/etc/headwater/cluster.key
+            - --log-format=json
+            {{- if $tls }}
+            - --tls-cert=/run/headwater/tls/tls.crt
+            - --tls-key=/run/headwater/tls/tls.key
+            - --ca-file=/run/headwater/tls/ca.crt
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # For commands that are run by `kubectl exec`.
+            - {name: HEADWATER_KEY_FILE, value: /var/lib/headwater/node/admin.key}
+            {{- if $tls }}
+            - {name: HEADWATER_SERVICE, value: "https://$(POD_NAME).{{ $name }}-nodes:7480"}
+            - {name: HEADWATER_CA_FILE, value: /run/headwater/tls/ca.crt}
+            {{- end }}
+            {{- range .Values.daemons.env }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 7480}
+          # A new node opens its port when its cluster and its store have answered.
+          startupProbe:
+            httpGet: {path: /livez, port: http, scheme: {{ upper $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
+          readinessProbe:
+            httpGet: {path: /readyz, port: http, scheme: {{ upper $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # Two minutes are longer than any pause of a machine that is only overloaded.
+          livenessProbe:
+            httpGet: {path: /livez, port: http, scheme: {{ upper $scheme }}}
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6
+          volumeMounts:
+            {{- include "headwater.nodeMounts" . | nindent 12 }}
+            {{- if $tls }}
+            - {name: tls, mountPath: /run/headwater/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "headwater.nodeVolumes" . | nindent 8 }}
+        {{- if $tls }}
+        - name: tls
+          secret: {secretName: {{ $tls }}, defaultMode: 288} # 0440
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec: {{- include "headwater.claim" . | nindent 8 }}

@@ -1,0 +1,2 @@
+# The values with which ../kubernetes is rendered.
+settingsFromSecret: true
