@@ -1,8 +1,6 @@
 #!/bin/bash
-# The public checkers accept the .deb, the manifests, the rules, and the metrics of a running daemon.
+# The public checkers accept the .deb, the rules, and the metrics of a running daemon.
 . "$(dirname "$0")/steps.sh"
-cp packaging/kubernetes/secret.yaml.example "$SCRATCH/secret.yaml"
-kubernetes-validate --strict packaging/kubernetes/*.yaml "$SCRATCH/secret.yaml"
 promtool check rules packaging/monitoring/rules.yaml
 promtool test rules packaging/check/rules-test.yaml
 # As rules, the queries of the dashboard are parsed too.

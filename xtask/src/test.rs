@@ -78,6 +78,9 @@ fn install(tier: Tier) -> Result<()> {
         for (release, _) in mongod::RELEASES {
             mongod::install(release)?;
         }
+        for program in ["helm", "kubectl", "kube-apiserver", "etcd"] {
+            tools::program(program)?;
+        }
     }
     if tier == Tier::Matrix {
         builds::headwater_at(builds::LATEST.commit)?;

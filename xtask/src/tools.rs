@@ -26,6 +26,22 @@ const BUNDLES: &[Bundle] = &[
         programs: &["weed"],
     },
     Bundle {
+        groups: &["helm"],
+        programs: &["helm"],
+    },
+    Bundle {
+        groups: &["kubectl"],
+        programs: &["kubectl"],
+    },
+    Bundle {
+        groups: &["kubernetes"],
+        programs: &["kube-apiserver", "kube-controller-manager"],
+    },
+    Bundle {
+        groups: &["etcd"],
+        programs: &["etcd"],
+    },
+    Bundle {
         groups: &["cargo-nextest"],
         programs: &["cargo-nextest"],
     },

@@ -3,7 +3,9 @@
 
 mod actors;
 mod agent_routes;
+mod apply;
 mod callers;
+mod chart;
 mod doctor;
 mod every_route;
 mod kubernetes;

@@ -9,7 +9,7 @@ use crate::chores::{built, cargo};
 /// The checks, and the programs that each needs.
 pub const CHECKS: [(&str, &[&str]); 7] = [
     ("tar", &[]),
-    ("lint", &["lintian", "promtool", "kubernetes-validate", "jq", "curl"]),
+    ("lint", &["lintian", "promtool", "jq", "curl"]),
     ("image", &["umoci", "jq"]),
     ("deb", &["debootstrap"]),
     ("rpm", &["debootstrap"]),
