@@ -211,8 +211,8 @@ impl Restores {
         let Some(names) = names else {
             return match request.to.new_cluster() {
                 Some(_) => {
-                    let message =
-                        "only a sharded cluster as a whole can become a new cluster: name the deployment alone";
+                    let message = "only a whole sharded cluster can be restored to a new cluster: specify the deployment \
+                         without a member";
                     Err(Refusal::new(RefusalKind::Invalid, message))
                 }
                 None => Ok(None),
@@ -274,7 +274,7 @@ const PLANNING_WITHIN: Duration = Duration::from_secs(60);
 async fn within<T>(planning: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     let ended = tokio::time::timeout(PLANNING_WITHIN, planning).await;
     ended.unwrap_or_else(|_| {
-        let message = "the restore is still being planned: much oplog has to be read for it; ask again";
+        let message = "the restore is still being planned: it has a large oplog to read; try again";
         Err(Refusal {
             still_planning: true,
             ..Refusal::new(RefusalKind::Unavailable, message)

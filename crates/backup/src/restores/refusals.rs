@@ -29,7 +29,7 @@ pub(super) fn refuse_damaged(
         .map_or(Ts::MAX, |image| image.at.ts);
     let (bases, ranges, current) = found;
     let instead = match headwater_restore::plan::plan(bases, ranges, *current, &Wanted::Position(at)) {
-        Ok(_) => format!("the same instant can be restored from elsewhere: --at {at}"),
+        Ok(_) => format!("the same point in time can be restored from elsewhere: --at {at}"),
         Err(refused) => nearest(refused.before, refused.after),
     };
     let message = format!("snapshot {id} is damaged ({object}: {}); {instead}", damage.detail);
@@ -68,7 +68,7 @@ fn is_still_growing(state: &State, set: &ReplicaSetId, record: &ReplicaSet, inca
 
 fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool) -> String {
     let (stored, later) = match goes_on {
-        true => ("so far", ", or ask again in a moment"),
+        true => ("so far", ", or try again in a moment"),
         false => ("of this incarnation, which has ended", ""),
     };
     let transactions = match count {
@@ -77,7 +77,7 @@ fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool
     };
     let nearest = match before {
         Some(_) => nearest(before, None),
-        None => "no earlier instant can be restored".to_owned(),
+        None => "no earlier point in time can be restored".to_owned(),
     };
     format!("{transactions} {until} and {UNDECIDED} {stored}: {nearest}{later}")
 }
@@ -106,9 +106,10 @@ pub(super) fn not_restorable(e: NotRestorable) -> Refusal {
 /// Why an instant cannot be restored, and which ones near it can, with times in a form for users.
 fn describe(refused: &NotRestorable) -> String {
     let reason = match &refused.reason {
-        Reason::OutsideClock(ms) => format!("{} lies outside of what can be restored", rfc3339(*ms)),
+        Reason::OutsideClock(ms) => format!("{} is outside the restorable range", rfc3339(*ms)),
         Reason::SecondNotOver(ms) => format!(
-            "the oplog stored does not reach the end of {}: ask again ten seconds after it, or restore the latest instant",
+            "the stored oplog does not reach the end of {}: try again ten seconds after it, or restore the latest \
+             point in time",
             rfc3339(*ms)
         ),
         other => other.to_string(),
@@ -124,11 +125,11 @@ pub(super) fn instant(ts: Ts) -> String {
 fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
-        (Some(before), None) => format!("the nearest restorable instant is {}", instant(before)),
-        (None, Some(after)) => format!("the first restorable instant is {}", instant(after)),
+        (Some(before), None) => format!("the nearest restorable point in time is {}", instant(before)),
+        (None, Some(after)) => format!("the first restorable point in time is {}", instant(after)),
         (Some(before), Some(after)) => {
             let (before, after) = (instant(before), instant(after));
-            format!("the nearest restorable instants are {before} and {after}")
+            format!("the nearest restorable points in time are {before} and {after}")
         }
     }
 }
@@ -181,13 +182,14 @@ mod tests {
         let (until, before) = (Ts::new(1_795_343_600, 1), Ts::new(1_795_343_591, 42));
         assert_eq!(
             describe_undecided(2, until, Some(before), true),
-            "2 transactions over several shards were prepared by 1795343600,1 and not decided in the oplog stored so far: \
-             the nearest restorable instant is 2026-11-22T10:33:11Z (1795343591,42), or ask again in a moment"
+            "2 transactions over several shards were prepared by 1795343600,1 and not decided in the oplog stored so \
+             far: the nearest restorable point in time is 2026-11-22T10:33:11Z (1795343591,42), or try again in a \
+             moment"
         );
         assert_eq!(
             describe_undecided(1, until, None, false),
-            "1 transaction over several shards was prepared by 1795343600,1 and not decided in the oplog stored of this \
-             incarnation, which has ended: no earlier instant can be restored"
+            "1 transaction over several shards was prepared by 1795343600,1 and not decided in the oplog stored of \
+             this incarnation, which has ended: no earlier point in time can be restored"
         );
         let set: ReplicaSetId = "shop/rs0".parse().unwrap();
         let mut state = State::default();
@@ -222,7 +224,7 @@ mod tests {
         let (before, after) = (Some(Ts::new(1_795_343_591, 42)), Some(Ts::new(1_795_343_600, 1)));
         assert_eq!(
             refused(Reason::OutsideClock(1_795_343_595_500), before, after),
-            "2026-11-22T10:33:15Z lies outside of what can be restored; the nearest restorable instants are \
+            "2026-11-22T10:33:15Z is outside the restorable range; the nearest restorable points in time are \
              2026-11-22T10:33:11Z (1795343591,42) and 2026-11-22T10:33:20Z (1795343600,1)"
         );
         let not_over = refused(Reason::SecondNotOver(1_795_343_591_000), before, None);

@@ -33,8 +33,8 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
         .take(3)
         .map(|db| format!("--ns-rename '{db}.*={database}.*'"));
     let message = format!(
-        "the database {database} in the target's address has no effect on where a restore goes; leave it out, and to restore under that \
-         name add {}",
+        "the database {database} in the target's address has no effect on where a restore goes; omit it, and to \
+         restore under that name add {}",
         renames.collect::<Vec<_>>().join(" or ")
     );
     Err(Refusal::new(RefusalKind::Invalid, message))

@@ -217,8 +217,8 @@ fn only_member<'a>(request: &'a RestoreRequest, members: &Members) -> Option<&'a
 fn check(request: &RestoreRequest) -> Result<(), Refusal> {
     let partial = !(request.include.is_empty() && request.exclude.is_empty() && request.rename.is_empty());
     if request.to.new_cluster().is_some() && partial {
-        let message = "a new cluster is restored completely: omit the choice of namespaces and their new names, or restore \
-                       to a replica set or a dump";
+        let message = "a restore to a new cluster does not support namespace filters or renames: omit them, or \
+                       restore to a replica set or a dump";
         return Err(Refusal::new(RefusalKind::Invalid, message));
     }
     Ok(())
@@ -246,7 +246,7 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
             members.join(", ")
         ),
         (missing, _) => format!(
-            "no target is named for {}: each of {} needs one",
+            "no target is specified for {}: each of {} needs one",
             missing.join(", "),
             members.join(", ")
         ),

@@ -277,7 +277,7 @@ impl Reading {
             None => Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0),
         };
         if begin > end {
-            return Err(Refusal::invalid("--since is later than --until; exchange them"));
+            return Err(Refusal::invalid("--since is later than --until; swap them"));
         }
         let window: Window<'_> = stored
             .into_iter()
