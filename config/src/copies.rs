@@ -154,7 +154,7 @@ mod tests {
             ("[{name: a, url: 's3://k:hush@vault/p'}]", "url"),
             ("[{uri: 's3://k:hush@vault/p'}]", "name"),
             ("[{name: 's3://k:hush@vault/p', uri: 'file:/a'}]", "its name"),
-            ("s3://k:hush@vault/p", "sequence"),
+            ("s3://k:hush@vault/p", "expected a list"),
             ("[{name: a, uri: 'mongodb://k:hush@h/d'}]", "a directory"),
             ("[{name: a, uri: 'file:/a', extendLocks: on}]", "cannot lock"),
             (

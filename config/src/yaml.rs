@@ -5,7 +5,8 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer};
 use serde_saphyr::Spanned;
 
 /// Messages that the parser addresses to programmers, and what users read instead.
-const REWORDED: [(&str, &str); 4] = [
+const REWORDED: [(&str, &str); 5] = [
+    ("expected sequence start", "expected a list, such as [a, b]"),
     (", set DuplicateKeyPolicy in Options if acceptable", ""),
     (
         "use from_str_multiple or from_str_multiple_with_options",
@@ -60,6 +61,8 @@ fn slip(line: &str) -> Option<&'static str> {
         Some("is a Markdown code fence: remove it")
     } else if !content.is_empty() && line.trim_start_matches(' ').starts_with('\t') {
         Some("is indented with a tab: use spaces")
+    } else if [" *.", "[*.", ",*."].iter().any(|start| content.contains(start)) {
+        Some("has a value that begins with *: put it in quotes")
     } else {
         lacks_space.then_some("needs a space after the first colon")
     }

@@ -1,4 +1,4 @@
-//! `headwater apply`: makes deployments and schedules match a file. [`file`](mod@file) reads it, [`plan`] decides, and this
+//! `headwater apply`: makes deployments, schedules and filters match a file. [`file`](mod@file) reads it, [`plan`] decides, and this
 //! module sends the requests.
 
 mod file;
@@ -26,7 +26,7 @@ use report::Report;
 
 const DEPLOYMENTS: &str = "/api/v1/deployments";
 
-/// Make deployments and schedules match a YAML file.
+/// Make deployments, schedules and filters match a YAML file.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater apply -f deployments.yaml --dry-run
@@ -128,6 +128,9 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
                 let changed: SourceChanged = client.post(&format!("{route}/source"), body).await?;
                 entry.notes.extend(changed.deployment.remarks);
                 entry.notes.extend(changed.untried);
+            }
+            Request::Filter(body) => {
+                let _: DeploymentView = client.post(&format!("{route}/filter"), body).await?;
             }
             Request::Schedule(body) => {
                 let _: ScheduleView = client.post(&format!("{route}/schedule"), body).await?;

@@ -204,6 +204,7 @@ pub fn check_schedule(name: &DeploymentName, change: &ScheduleChange) -> Result<
         created_ms: 0,
         key: None,
         directory: None,
+        filter: None,
     };
     let mut state = State::default();
     run(&mut state, placeholder)?;

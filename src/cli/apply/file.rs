@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use headwater_config::quantity::{days, hours, months, weeks};
 use headwater_config::settings::on_or_off;
 use headwater_config::yaml::{self, Scalar};
-use headwater_model::{DeploymentName, redact, written};
+use headwater_model::pattern::Pattern;
+use headwater_model::{DeploymentName, NamespaceFilter, redact, written};
 use headwater_protocol::retention::ScheduleChange;
 use serde::Deserialize;
 
@@ -16,6 +17,7 @@ pub struct Wanted {
     pub name: DeploymentName,
     pub uri: String,
     pub encrypt: Option<bool>,
+    pub filter: Option<NamespaceFilter>,
     pub schedule: ScheduleChange,
 }
 
@@ -42,6 +44,30 @@ struct Deployment {
     encrypt: Scalar,
     schedule: Schedule,
     retention: Retention,
+    filter: Option<Filter>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Filter {
+    include: Vec<Scalar>,
+    exclude: Vec<Scalar>,
+}
+
+impl Filter {
+    fn parse(&self) -> Result<NamespaceFilter, String> {
+        let pattern = |text: &str| match text.contains("://") {
+            true => Err("a connection string is not a pattern".to_owned()),
+            false => Pattern::new(text).map_err(|fault| fault.to_string()),
+        };
+        let patterns =
+            |key, all: &[Scalar]| Result::from_iter(all.iter().filter_map(|one| one.get(key, pattern).transpose()));
+        let filter = NamespaceFilter {
+            include: patterns("include", &self.include)?,
+            exclude: patterns("exclude", &self.exclude)?,
+        };
+        filter.check().map(|()| filter)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -75,6 +101,7 @@ pub fn parse(text: &str, fetch: Fetch<'_>) -> Result<Vec<Wanted>, String> {
             name: name.clone(),
             uri: entry.uri(fetch).map_err(named)?,
             encrypt: entry.encrypt.get("encrypt", on_or_off).map_err(named)?,
+            filter: entry.filter.as_ref().map(Filter::parse).transpose().map_err(named)?,
             schedule: entry.schedule(&name).map_err(named)?,
         };
         if wanted.insert(name.clone(), one).is_some() {

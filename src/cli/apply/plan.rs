@@ -3,7 +3,7 @@
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_config::quantity::duration_text;
-use headwater_model::{DeploymentName, redact};
+use headwater_model::{DeploymentName, NamespaceFilter, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView};
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use serde::Serialize;
@@ -39,6 +39,7 @@ pub enum Request {
     /// connection strings, and does nothing if they are equal.
     Add(AddDeployment),
     Source(ChangeSource),
+    Filter(NamespaceFilter),
     Schedule(ScheduleChange),
 }
 
@@ -75,6 +76,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
             uri: wanted.uri.clone(),
             snapshot_interval_seconds: after.interval_seconds.filter(|_| known.is_none()),
             encrypt: wanted.encrypt,
+            filter: wanted.filter.clone().filter(|_| known.is_none()),
             stop_balancer: known.is_none() && after.stop_balancer == Some(true),
         }),
     }];
@@ -86,10 +88,24 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
         known.map(|known| known.encryption.is_some()),
         &before,
     );
-    let changes: Vec<Change> = std::iter::zip(old, settings(Some(shown), wanted.encrypt, &after))
+    let mut changes: Vec<Change> = std::iter::zip(old, settings(Some(shown), wanted.encrypt, &after))
         .filter(|(old, new)| old != new)
         .filter_map(|((key, from), (_, to))| Some(Change { key, from, to: to? }))
         .collect();
+    if let Some(filter) = wanted
+        .filter
+        .as_ref()
+        .filter(|filter| known.is_none_or(|known| known.filter != **filter))
+    {
+        let (from, to) = (known.map(|known| known.filter.to_string()), filter.to_string());
+        changes.push(Change {
+            key: "filter",
+            from,
+            to,
+        });
+        // It comes first, so that a new source is never read without it.
+        requests.splice(..0, known.map(|_| Request::Filter(filter.clone())));
+    }
     Entry {
         name: wanted.name.clone(),
         action: match known {

@@ -36,8 +36,10 @@ async fn a_file_is_applied_repeatably_and_deletes_nothing() -> Result<()> {
     headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
     let before = headwater.json(&["schedule", "show", "default"]).await?;
 
-    let second = "second: {uriEnv: SECOND_URI, schedule: {referenceTime: 2:00 europe/berlin}, retention: {window: 2h}}";
-    let both = |retention: &str| format!("{second}, default: {{uriFile: uri, retention: {{{retention}}}}}");
+    let second = "second: {uriEnv: SECOND_URI, filter: {exclude: ['*.c']}, schedule: {referenceTime: 2:00 europe/berlin}, retention: {window: 2h}}";
+    let both = |retention: &str| {
+        format!("{second}, default: {{uriFile: uri, filter: {{exclude: [a.b]}}, retention: {{{retention}}}}}")
+    };
     let shorter = both("base: 0, daily: 0, weekly: 0, monthly: 0");
     let of_both = |report: &Value, field: &str| json!([0, 1].map(|n| &report["deployments"][n][field]));
     apply(&headwater, &both("window: 1h"), &[], 5).await?;
