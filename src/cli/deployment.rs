@@ -57,13 +57,14 @@ pub enum Deployment {
         #[command(flatten)]
         filter: Filter,
     },
-    /// Change the connection string: a new password, other hosts or options, a renamed replica set
+    /// Change the filter or the connection string: a new password, other hosts, a renamed replica set
     ///
-    /// An agent tests it first. The backup continues where it left off if the source still holds the last stored oplog
+    /// An agent tests a connection string first. The backup continues where it left off if the source still holds the last stored oplog
     /// entry; otherwise nothing is changed.
     #[command(before_help = "Examples:
   headwater deployment update shop --uri mongodb://backup:NEW@db1,db2/?replicaSet=rs0
   HEADWATER_SOURCE_URI=mongodb://… headwater deployment update shop
+  headwater deployment update shop --ns-exclude '*.cache' --ns-exclude shop.logs
   headwater deployment update shop --uri mongodb://new1/?replicaSet=rs0 --new-source\n")]
     #[command(mut_arg("uri", |uri| uri.required_unless_present_any(["ns_include", "ns_exclude", "ns_all"])))]
     Update {
