@@ -227,6 +227,7 @@ fn every_lasting_loss_of_protection_reaches_a_channel_while_any_daemon_lives() {
 }
 
 #[test]
+#[ignore = "runs ten seeds twice; the second tier compares the traces of one"]
 fn a_seed_is_the_same_run_in_two_processes() {
     let hashes = |threads: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))

@@ -12,10 +12,10 @@ const OF_SPECIFICATIONS: &str = "binary(specification) | test(/(^|::)specificati
 /// A set of tests. Each test belongs to exactly one.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Tests of the crates, the simulation, and the main paths on genuine servers.
+    /// Tests of the crates, drills of the simulation, and the main paths on genuine servers.
     #[value(alias = "1")]
     First,
-    /// The other end-to-end tests, and the console; needs Chromium and Node.
+    /// The other end-to-end tests, 200 simulated seeds, and the console; needs Chromium and Node.
     #[value(alias = "2")]
     Second,
     /// The tests that are marked as ignored, and the large sizes of tests that scale; needs root, Node, zsh and fish.
