@@ -401,6 +401,14 @@ impl Restore {
         }
         let chosen = match (done.left_out.is_empty(), self.chosen()) {
             (false, all) if all == "everything" => "a part of the backup".to_owned(),
+            (true, all) if all == "everything" => {
+                let filter = done
+                    .plan
+                    .remarks
+                    .iter()
+                    .find_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
+                filter.map_or(all, |filter| filter.trim().to_owned())
+            }
             (_, chosen) => chosen,
         };
         let amount = match done.documents_done {

@@ -106,6 +106,13 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
         // It comes first, so that a new source is never read without it.
         requests.splice(..0, known.map(|_| Request::Filter(filter.clone())));
     }
+    let mut notes = current.map_or_else(Vec::new, |current| notes(current, new_source));
+    if let Some(known) = known.filter(|known| wanted.filter.is_none() && !known.filter.is_empty()) {
+        notes.push(format!(
+            "its filter still keeps {}; `filter: {{}}` removes it",
+            known.filter
+        ));
+    }
     Entry {
         name: wanted.name.clone(),
         action: match known {
@@ -114,7 +121,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
             Some(_) => Action::Unchanged,
         },
         changes,
-        notes: current.map_or_else(Vec::new, |current| notes(current, new_source)),
+        notes,
         errors: current.map_or_else(Vec::new, |current| conflicts(wanted, current)),
         applied: false,
         requests,

@@ -87,7 +87,7 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
     says(
         &case.restore(&["--to-uri", &target.uri()]).await?,
         0,
-        &["kept everything except shop.log*"],
+        &["kept everything except shop.log*", "of everything except shop.log*"],
     )?;
     ensure!(
         names(target.client(), "shop").await? == ["orders"] && count(target.client(), "shop", "orders").await? == 11

@@ -18,6 +18,8 @@ pub(crate) const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
 /// Why a collection is missing although the filter of the backup includes it.
 pub const UNCOPIED: &str =
     "it had entered the backup, but was not copied yet at that time; choose a later point in time";
+/// How the remark about the filter of a backup begins; the filter follows.
+pub const FILTERED: &str = "the filter of the backup kept";
 /// How many existing names an error message lists.
 const CITED: usize = 5;
 
@@ -186,7 +188,7 @@ pub fn choose(
     }
     let mut remarks = Vec::from_iter(needs::unmet(&items, &offered));
     if !selection.backed_up.is_empty() {
-        remarks.insert(0, format!("the filter of the backup kept {}", selection.backed_up));
+        remarks.insert(0, format!("{FILTERED} {}", selection.backed_up));
     }
     if selection.accounts == Accounts::OfDatabases && !selection.include.is_empty() {
         let scope = AccountScope {

@@ -14,7 +14,7 @@ use headwater_model::pattern::InvalidPattern;
 use headwater_model::{Namespace, NamespaceFilter};
 use headwater_protocol::admin::Rename;
 
-pub use choose::{AccountScope, Chosen, Item, Kind, UNCOPIED, choose};
+pub use choose::{AccountScope, Chosen, FILTERED, Item, Kind, UNCOPIED, choose};
 pub use headwater_model::pattern::Pattern;
 pub use names::Namespaces;
 pub use pattern::Renaming;
