@@ -231,7 +231,7 @@ async fn bad_requests_are_rejected(site: &Site<'_>) -> Result<()> {
         ("--since latest --until 5,1", 2, "later than --until"),
         ("--since latest --session mine", 2, "--session takes"),
         ("--since latest --transaction 7", 2, "--transaction takes"),
-        ("--since latest --counter a..b", 2, "no path"),
+        ("--since latest --counter a..b", 2, "not the path of"),
         ("--written-by 7", 2, "not a run id"),
         ("--written-by 0011223344556677", 4, "has no run"),
     ] {
