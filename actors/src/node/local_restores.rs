@@ -8,7 +8,7 @@ use std::sync::Arc;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::restores::is_to_archive;
-use headwater_cluster::{NodeId, RestoreState};
+use headwater_cluster::{NodeId, RestoreState, State};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -99,9 +99,13 @@ impl LocalRestores {
         Ok(id)
     }
 
-    /// The numbers of the restores, the newest first.
-    pub fn ids(&self) -> Vec<u64> {
-        self.current().iter().rev().map(|local| local.id).collect()
+    /// The number of each restore with the control state that has it, the newest first.
+    pub fn states(&self) -> Vec<(u64, Arc<State>)> {
+        let all = self.current();
+        all.iter()
+            .rev()
+            .map(|local| (local.id, local.set.ctx.control.state()))
+            .collect()
     }
 
     /// The context whose control state has the restore.

@@ -149,13 +149,11 @@ impl Restores {
     /// All restores known: the local ones, then those of the cluster, each newest first.
     pub async fn restores(&self) -> Result<Vec<RestoreView>, Refusal> {
         let state = self.ctx.control.state();
-        let local = self
-            .local
-            .ids()
+        self.local
+            .states()
             .into_iter()
-            .filter(|id| !state.restores.contains_key(id));
-        let local = local.filter_map(|id| Some(view_in(&self.local.by_id(id)?.control.state(), id)));
-        local
+            .filter(|(id, _)| !state.restores.contains_key(id))
+            .map(|(id, own)| view_in(&own, id))
             .chain(state.restores.iter().rev().map(|(id, _)| view_in(&state, *id)))
             .collect()
     }

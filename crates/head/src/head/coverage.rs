@@ -163,15 +163,8 @@ impl Head {
     }
 
     pub(super) fn set_partial(&mut self, uuid: CollectionUuid, is_partial: bool) {
-        let Some(mut changed) = self.collections.remove(&uuid) else {
-            return;
-        };
         let before = self.live.counts();
-        self.live.remove(&changed);
-        (changed.is_partial, changed.running) = (is_partial, None);
-        changed.is_live = self.is_live(&changed);
-        self.live.add(&changed);
-        self.collections.insert(uuid, changed);
+        self.reclassify(uuid, |one| (one.is_partial, one.running) = (is_partial, None));
         self.had_partial = true;
         self.record_coverage_change(before);
     }

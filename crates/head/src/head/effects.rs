@@ -188,18 +188,23 @@ impl Head {
 
     /// Gives a collection another name and other options.
     pub(super) fn redefine(&mut self, uuid: CollectionUuid, namespace: Namespace, options: Bytes) {
+        let is_included = self.filter.includes(&namespace);
+        self.reclassify(uuid, |one| (one.namespace, one.options) = (namespace, options));
+        if !is_included && self.collections.contains_key(&uuid) {
+            self.leave_out(uuid);
+        }
+    }
+
+    /// Makes a change that decides whether and where a collection counts in [`Head::live`].
+    pub(super) fn reclassify(&mut self, uuid: CollectionUuid, change: impl FnOnce(&mut Collection)) {
         let Some(mut changed) = self.collections.remove(&uuid) else {
             return;
         };
         self.live.remove(&changed);
-        (changed.namespace, changed.options) = (namespace, options);
+        change(&mut changed);
         changed.is_live = self.is_live(&changed);
         self.live.add(&changed);
-        let is_included = self.filter.includes(changed.namespace());
         self.collections.insert(uuid, changed);
-        if !is_included {
-            self.leave_out(uuid);
-        }
     }
 
     /// Puts the definition of a view into `system.views`, or removes it. Only for changes of views that the source does

@@ -48,6 +48,10 @@ impl Part {
         self.data.head().lookup(self.uuid).map_err(unreadable)
     }
 
+    fn collection(&self) -> Option<&Collection> {
+        self.data.head().collection(self.uuid)
+    }
+
     fn owns(&self, document: &[u8]) -> Result<bool, Refusal> {
         let Some(table) = &self.table else { return Ok(true) };
         Ok(table.owner(document).map_err(Refusal::internal)? == Some(&self.shard))
@@ -150,8 +154,7 @@ impl Dataset {
 
     /// The UUID, options and indexes of a collection.
     pub(super) fn definition(&self, name: &Namespace) -> Option<&Collection> {
-        let part = self.parts(name).first()?;
-        part.data.head().collection(part.uuid)
+        self.parts(name).first()?.collection()
     }
 
     /// The chunks of a collection, if it is sharded.
@@ -161,17 +164,11 @@ impl Dataset {
 
     /// Fails if the backup lacks the documents of a collection, on any shard.
     pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), Refusal> {
-        self.parts(name).iter().try_for_each(|part| {
-            match part
-                .data
-                .head()
-                .collection(part.uuid)
-                .is_some_and(Collection::is_partial)
-            {
-                true => Err(unreadable(HeadError::Partial(name.clone()))),
-                false => Ok(()),
-            }
-        })
+        let mut parts = self.parts(name).iter().filter_map(Part::collection);
+        if parts.any(Collection::is_partial) {
+            return Err(unreadable(HeadError::Partial(name.clone())));
+        }
+        Ok(())
     }
 
     /// Whether a collection is capped.

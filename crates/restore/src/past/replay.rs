@@ -312,11 +312,12 @@ impl<'a> Replay<'a> {
 
     async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, Refusal> {
         let (operation, uuid, key) = classify(&effect);
-        if matches!(effect, Effect::Omitted { .. }) || operation == Operation::Drop && self.lacks(uuid) {
+        let drops_partial = operation == Operation::Drop && self.lacks(uuid);
+        if drops_partial || matches!(effect, Effect::Omitted { .. }) {
             self.warn_of_omission(uuid).await?;
         }
         self.follow_actions(uuid, &effect);
-        if operation == Operation::Drop && self.lacks(uuid) {
+        if drops_partial {
             self.dropped_partial.insert(uuid);
         }
         match (&self.interest.follow, key) {
