@@ -175,7 +175,7 @@ test("the doctor lists failures first with their remedy, and the command for sup
     await user.sees("headwater deployment restart shop", results);
     assert.equal(await results.getByText(/^passed$/).count(), 0);
     await user.use("checkbox", "Show passed tests too");
-    await user.sees("passed", user.row("node 1 leads"));
+    await user.sees("passed", user.row("node 1 is the leader"));
     await servers.call("POST", "deployments/shop/restart");
   }));
 

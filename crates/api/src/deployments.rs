@@ -146,7 +146,7 @@ impl Deployments {
             .is_some_and(|wanted| wanted != known.filter.clone().unwrap_or_default())
         {
             return conflict(format!(
-                "{name} exists already with another filter: `headwater deployment update {name}` changes it"
+                "{name} already exists with another filter: `headwater deployment update {name}` changes it"
             ));
         }
         let change = ChangeSource {

@@ -6,10 +6,11 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visit
 use serde::{Serialize, forward_to_deserialize_any};
 use serde_json::Value;
 
-/// Every text that is validated accepts one of these: names, a replica set of a deployment, and ids in hexadecimal digits.
-const TEXTS: [&str; 5] = [
+/// Every text that is validated accepts one of these: names, a replica set of a deployment, a namespace, and hexadecimal ids.
+const TEXTS: [&str; 6] = [
     "a",
     "a/b",
+    "a.b",
     "00112233445566778899aabbccddeeff",
     "0011223344556677",
     "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff",

@@ -34,7 +34,10 @@ async fn nothing_is_repaired_from_a_hidden_member() -> Result<()> {
     member.start_again().await?;
     case.stored().await?;
     let (code, view) = verify(&case.headwater, "default", &[]).await?;
-    ensure!(code != 0 && view.to_string().contains("no primary"), "{view:#}");
+    ensure!(
+        code != 0 && view.to_string().contains("cannot reach a primary"),
+        "{view:#}"
+    );
     let at = case.stored().await?;
     let counted = case
         .headwater
