@@ -394,6 +394,9 @@ impl Objects for Torn {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        if self.leaves_out.load(Ordering::SeqCst) != NONE && !prefix.ends_with("manifest/") {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
         let mut listed = self.objects.list(prefix).await?;
         let slices: Vec<_> = (0..listed.len()).filter(|n| is_slice(&listed[*n].key)).collect();
         if !slices.is_empty() {
@@ -436,6 +439,30 @@ async fn a_listing_that_shows_what_came_later_without_what_came_before_is_no_dam
             .map(Arc::new);
         assert_eq!(last_positions(&fresh.unwrap(), 0).await, due, "{from_end}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_that_is_torn_by_appends_of_the_same_process_leaves_no_hole() {
+    let torn = Arc::new(Torn {
+        objects: filled(4).await.0,
+        leaves_out: AtomicUsize::new(NONE),
+    });
+    let store = Arc::new(
+        OplogStore::open(torn.clone(), "p/", &replica_set(), INCARNATION)
+            .await
+            .unwrap(),
+    );
+    torn.leave_out(2);
+    let appending = async {
+        for frame in chain(8).into_iter().skip(4) {
+            store.append(frame).await.unwrap();
+        }
+    };
+    tokio::join!(store.refresh(), appending).0.unwrap();
+    assert_eq!(
+        last_positions(&store, 0).await,
+        Vec::from_iter((1..=8).map(|n| at(2 * n)))
+    );
 }
 
 #[tokio::test]

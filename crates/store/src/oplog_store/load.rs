@@ -104,8 +104,9 @@ impl OplogStore {
     /// A listing during concurrent appends may show a later slice without an earlier one. A slice is written only once
     /// the one before it exists, so a second listing is complete up to the last slice of the first.
     async fn listing_without_holes(&self) -> Result<Listing, StoreError> {
-        let first = self.listing().await?;
+        // Before the listing, which may also miss a slice that this process appends meanwhile.
         let known = self.index().as_ref().map(|index| index.tip.after);
+        let first = self.listing().await?;
         let Some(last) = first.slices.keys().next_back().copied() else {
             return Ok(first);
         };
