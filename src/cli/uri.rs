@@ -31,7 +31,9 @@ pub struct Source {
 impl Source {
     /// Whether a flag gives it, and not only the variable.
     pub fn is_on_command_line(&self) -> bool {
-        self.uri_file.is_some() || self.uri != typed::variable("HEADWATER_SOURCE_URI")
+        // The value cannot tell, since a script may pass the variable to the flag.
+        let is_flag = |argument: &str| argument.split('=').next() == Some("--uri");
+        self.uri_file.is_some() || std::env::args_os().any(|argument| is_flag(&argument.to_string_lossy()))
     }
 
     /// The connection string with its password.

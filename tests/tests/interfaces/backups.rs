@@ -27,6 +27,14 @@ pub async fn deployments(live: &Live) -> Result<()> {
     let variable = [("HEADWATER_SOURCE_URI", gone.as_str())];
     live.ends_with(0, &["deployment", "add", "gone", "--no-encrypt"], &variable)
         .await?;
+    // Beside a filter, the variable alone does not change the source. The flag does, also with the same value.
+    let update = ["deployment", "update", "gone", "--ns-all", "--uri", "no-uri"];
+    for (arguments, is_accepted) in [(&update[..4], true), (&update[..], false)] {
+        let mut command = live.headwater.command(arguments);
+        command.env("HEADWATER_SOURCE_URI", "no-uri");
+        let ended = headwater_tests::Headwater::end(command).await?;
+        ensure!((ended.code == 0) == is_accepted, "{arguments:?}: {ended:?}");
+    }
     let shown = live.shows("deployment show", &["gone"], "Deployment").await?;
     ensure!(
         shown["encryption"].is_null() && shown["snapshot_interval_seconds"] == 7200,
