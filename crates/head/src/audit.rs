@@ -48,10 +48,18 @@ pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sampl
     let (mut audited, mut batch, mut begun) = (Audited::default(), Vec::new(), VecDeque::new());
     // The nodes still to visit; at most one node's children per level.
     let mut left = vec![(layer.root.level, layer.root.entry())];
+    // The next parents of leaves, which are read together.
+    let mut parents = VecDeque::new();
     while let Some((level, entry)) = left.pop() {
         if level > 0 {
+            if parents.is_empty() {
+                let siblings = left.iter().rev().take_while(|(other, _)| (level, *other) == (1, 1));
+                let ids = siblings.take(limits::VALIDATE_LEAVES_AT_ONCE).map(|(_, one)| one.id);
+                let ids: Vec<_> = std::iter::once(entry.id).chain(ids).collect();
+                parents = try_join_all(ids.into_iter().map(|id| blocks.get(id))).await?.into();
+            }
             let fault = |fault| HeadError::Node { id: entry.id, fault };
-            if let Node::Interior(node) = Node::decode(blocks.get(entry.id).await?, level).map_err(fault)? {
+            if let Node::Interior(node) = Node::decode(parents.pop_front().unwrap_or_default(), level).map_err(fault)? {
                 let below: u64 = node.children.iter().map(|child| child.records).sum();
                 agree(&entry, below)?;
                 left.extend(node.children.into_iter().map(|child| (level - 1, child)));
@@ -187,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_leaf_that_counts_otherwise_is_found_in_whichever_batch_it_is() {
-        let leaves = 4 * limits::VALIDATE_LEAVES_AT_ONCE as u32 + 1;
+        let leaves = ((limits::VALIDATE_BATCHES_AHEAD + 2) * limits::VALIDATE_LEAVES_AT_ONCE) as u32 + 1;
         for wrong in 0..leaves {
             block_on(async {
                 let memory = Arc::new(MemoryBlocks::new());

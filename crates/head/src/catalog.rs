@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::{Amount, Definition, Layer};
 use crate::error::HeadError;
-use crate::tree::{Cursor, Root, TreeWriter};
+use crate::tree::{Cursor, Expected, Root, TreeWriter};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -156,7 +156,7 @@ pub(crate) async fn write(blocks: &Arc<dyn Blocks>, definitions: &[Definition]) 
 
 /// Reads a whole catalog.
 pub(crate) async fn read(blocks: &Arc<dyn Blocks>, root: Option<&Root>) -> Result<Vec<Definition>, HeadError> {
-    let mut cursor = Cursor::new(blocks.clone(), root, None);
+    let mut cursor = Cursor::new(blocks.clone(), root, None).reading_ahead(Expected::All, limits::READ_AHEAD_BYTES);
     let mut definitions = Vec::new();
     loop {
         cursor.descend().await?;

@@ -22,7 +22,8 @@ use crate::error::HeadError;
 use crate::identity;
 use crate::merge::{Merge, Run, Step, Value};
 use crate::stack;
-use crate::tree::{Cursor, Position, TreeWriter};
+use crate::touched;
+use crate::tree::{self, Expected, TreeWriter};
 use crate::yield_budget::YieldBudget;
 
 /// A compaction to run.
@@ -88,6 +89,25 @@ impl CompactionJob {
         self.collection
     }
 
+    /// Divides jobs into batches that run together: many small collections, or a large one. The deepest stacks come first, so
+    /// that a caller who takes only the first batch each time lets none grow without limit.
+    pub fn batches(mut jobs: Vec<CompactionJob>) -> impl Iterator<Item = Vec<CompactionJob>> {
+        jobs.sort_by_key(|job| std::cmp::Reverse(job.layers.len()));
+        let mut jobs = jobs.into_iter().peekable();
+        let size = |job: &CompactionJob| job.layers.iter().map(|layer| layer.root.bytes).sum::<u64>();
+        std::iter::from_fn(move || {
+            let mut batch = vec![jobs.next()?];
+            let mut bytes = size(&batch[0]);
+            while batch.len() < limits::COMPACTED_TOGETHER_MAX
+                && let Some(job) = jobs.next_if(|job| bytes + size(job) <= limits::READ_AHEAD_BYTES)
+            {
+                bytes += size(&job);
+                batch.push(job);
+            }
+            Some(batch)
+        })
+    }
+
     /// Runs the compaction. After an error the head is unchanged.
     pub async fn run(self, blocks: Arc<dyn Blocks>) -> Result<CompactionResult, HeadError> {
         let mut missing = Vec::new();
@@ -130,7 +150,8 @@ impl CompactionJob {
         Ok(after)
     }
 
-    fn must_shrink(&self) -> bool {
+    /// Whether the stack has so many layers that they are merged at any cost.
+    pub fn must_shrink(&self) -> bool {
         self.layers.len() > limits::STACK_MAX_LAYERS
     }
 
@@ -152,35 +173,8 @@ impl CompactionJob {
         if !bottom.plain || bottom.root.bytes <= budget {
             return Ok(true);
         }
-        let mut changes = Merge::<Record>::new(runs(blocks, upper));
-        let mut below = Cursor::new(blocks.clone(), Some(&bottom.root), None);
-        let mut rewritten = 0;
-        let mut reached = Bytes::new();
-        let mut pace = YieldBudget::default();
-        while let Some(Step::Record { key, .. }) = changes.next(|_, _, _| false).await? {
-            pace.step().await;
-            if key <= reached {
-                continue;
-            }
-            loop {
-                match below.position() {
-                    Position::End => return Ok(true),
-                    Position::Record(_) => below.skip(),
-                    Position::Subtree { entry, .. } if entry.last < key => below.skip(),
-                    Position::Subtree { level: 0, entry } => {
-                        rewritten += entry.bytes;
-                        reached = entry.last.clone();
-                        below.skip();
-                        break;
-                    }
-                    Position::Subtree { .. } => below.open().await?,
-                }
-            }
-            if rewritten > budget {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let changes = merge(blocks, upper, Expected::Some);
+        Ok(touched::survey(blocks, &bottom.root, changes, budget).await?.bytes <= budget)
     }
 
     /// The stack with its changes merged with each other. `None` if the changes of one document no longer fit into a
@@ -203,7 +197,15 @@ impl CompactionJob {
         let settle = from == 0;
         let layers = &self.layers[from..];
         let mut writer = TreeWriter::new(blocks.clone());
-        let mut merge = Merge::new(runs(blocks, layers));
+        let expected = match layers {
+            // With more changes than that, consecutive leaves are touched, or none.
+            [bottom, upper @ ..] if settle && self.changes_are_small() => {
+                let changes = merge(blocks, upper, Expected::Some);
+                Expected::Listed(touched::survey(blocks, &bottom.root, changes, u64::MAX).await?.leaves)
+            }
+            _ => Expected::Some,
+        };
+        let mut merge = merge(blocks, layers, expected);
         let mut pace = YieldBudget::default();
         let mut value = Vec::new();
         loop {
@@ -263,9 +265,42 @@ impl CompactionJob {
     }
 }
 
-fn runs<M>(blocks: &Arc<dyn Blocks>, layers: &[Layer]) -> Vec<Run<M>> {
-    layers
-        .iter()
-        .map(|layer| Run::Tree(Cursor::new(blocks.clone(), Some(&layer.root), None)))
-        .collect()
+fn merge(blocks: &Arc<dyn Blocks>, layers: &[Layer], expected: Expected) -> Merge<Record> {
+    let cursors = tree::cursors(blocks, layers.iter().map(|layer| &layer.root), None, expected);
+    Merge::new(cursors.into_iter().map(Run::Tree).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::BlockId;
+
+    use super::*;
+
+    fn job(layers: usize, bytes: u64) -> CompactionJob {
+        let root = tree::Root {
+            id: BlockId([0; 32]),
+            level: 0,
+            records: 1,
+            bytes,
+            last: Bytes::new(),
+        };
+        CompactionJob {
+            collection: CollectionUuid([0; 16]),
+            generation: 0,
+            capped: false,
+            layers: vec![Layer { root, plain: false }; layers],
+            is_forced: false,
+        }
+    }
+
+    #[test]
+    fn the_deepest_stacks_come_first_and_only_small_ones_together() {
+        let mut jobs = vec![job(2, 1000); limits::COMPACTED_TOGETHER_MAX];
+        jobs.extend([job(3, 1000), job(5, 1 << 30), job(9, 1000)]);
+        let batches = CompactionJob::batches(jobs).map(|batch| (batch[0].layers.len(), batch.len()));
+        assert_eq!(
+            Vec::from_iter(batches),
+            [(9, 1), (5, 1), (3, limits::COMPACTED_TOGETHER_MAX), (2, 1)]
+        );
+    }
 }

@@ -37,6 +37,7 @@ use crate::live::{Counts, Live};
 use crate::repair::Corrections;
 use crate::scan::{self, Digest, Scan};
 use crate::stack;
+use crate::tree::Expected;
 
 use doubts::Doubts;
 use unknown::UnknownCollections;
@@ -378,7 +379,12 @@ impl Head {
 
     /// Reads the present state of a collection, in the order of keys, starting at `from`.
     pub fn scan(&self, uuid: CollectionUuid, from: Option<DocumentKey>) -> Result<Scan, HeadError> {
-        Ok(Scan::new(&self.blocks, self.known(uuid)?, from))
+        Ok(Scan::new(&self.blocks, self.known(uuid)?, from, Expected::Some))
+    }
+
+    /// The same for a caller that reads to the end, so that many blocks are requested from the start.
+    pub fn scan_to_end(&self, uuid: CollectionUuid, from: Option<DocumentKey>) -> Result<Scan, HeadError> {
+        Ok(Scan::new(&self.blocks, self.known(uuid)?, from, Expected::All))
     }
 
     /// Counts and hashes a collection.

@@ -13,7 +13,7 @@ use crate::error::HeadError;
 use crate::loss::LostRange;
 use crate::merge::{Merge, Run, Step};
 use crate::stack;
-use crate::tree::Cursor;
+use crate::tree::{self, Cursor, Expected};
 use crate::yield_budget::YieldBudget;
 
 /// The documents of a collection as they were when the scan began; entries applied later do not show.
@@ -44,12 +44,17 @@ pub struct Digest {
 }
 
 impl Scan {
-    pub(crate) fn new(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Option<DocumentKey>) -> Scan {
+    pub(crate) fn new(
+        blocks: &Arc<dyn Blocks>,
+        collection: &Collection,
+        from: Option<DocumentKey>,
+        expected: Expected,
+    ) -> Scan {
         Scan {
             collection: collection.uuid(),
             namespace: collection.namespace().clone(),
             has_omissions: collection.omitted.is_some(),
-            merge: merged(blocks, collection, from),
+            merge: Merge::new(runs(blocks, collection, from, expected)),
             pace: YieldBudget::default(),
         }
     }
@@ -191,19 +196,24 @@ pub(crate) async fn document(
     })
 }
 
-/// The stack of a collection, merged, in the order of keys, starting at `from`.
-pub(crate) fn merged(blocks: &Arc<dyn Blocks>, collection: &Collection, from: Option<DocumentKey>) -> Merge<Record> {
+/// The stack of a collection, oldest first, starting at `from`.
+pub(crate) fn runs(
+    blocks: &Arc<dyn Blocks>,
+    collection: &Collection,
+    from: Option<DocumentKey>,
+    expected: Expected,
+) -> Vec<Run<Record>> {
     let from = from.map(|key| key.0);
-    let layers = collection.layers.iter();
+    let roots = collection.layers.iter().map(|layer| &layer.root);
     let tables = collection.frozen.iter().map(Arc::as_ref).chain([&collection.active]);
     let in_memory = tables.map(|table| {
         let records = table.from(from.as_ref());
         let records = records.map(|(key, held)| (Bytes::copy_from_slice(key), held.to_record()));
         Run::memory(records.collect())
     });
-    let cursors = layers.map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), from.clone()));
-    let layers = cursors.map(|cursor| Run::Tree(cursor.reading_ahead().omitting(collection.omitted.clone())));
-    Merge::new(layers.chain(in_memory).collect())
+    let cursors = tree::cursors(blocks, roots, from.as_ref(), expected).into_iter();
+    let layers = cursors.map(|cursor| Run::Tree(cursor.omitting(collection.omitted.clone())));
+    layers.chain(in_memory).collect()
 }
 
 /// Everything that the stack holds for one document; `None` if nothing. Reads no deeper than necessary.

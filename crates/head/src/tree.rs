@@ -16,11 +16,15 @@ mod writer;
 
 pub use cursor::{Cursor, Hole, Position};
 pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
+pub use read_ahead::{Expected, Leaves};
 pub use without::without;
 pub use writer::TreeWriter;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use headwater_model::BlockId;
+use headwater_model::{BlockId, limits};
+use headwater_store::blocks::Blocks;
 
 /// A whole tree that has at least one record. An empty tree has no root: `Option<Root>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +52,31 @@ impl Root {
             sealed: false,
         }
     }
+}
+
+/// Cursors for trees that are merged. They share [`limits::READ_AHEAD_BYTES`] by their sizes, since they advance together.
+/// A list of leaves is that of the first tree.
+pub(crate) fn cursors<'a>(
+    blocks: &Arc<dyn Blocks>,
+    roots: impl Iterator<Item = &'a Root> + Clone,
+    from: Option<&Bytes>,
+    expected: Expected,
+) -> Vec<Cursor> {
+    let total: u64 = roots.clone().map(|root| root.bytes).sum();
+    let of_others = if matches!(expected, Expected::All) {
+        Expected::All
+    } else {
+        Expected::Some
+    };
+    let cursor = |(root, expected): (&Root, Expected)| {
+        let share = (limits::READ_AHEAD_BYTES as f64 * root.bytes as f64 / total.max(1) as f64) as u64;
+        Cursor::new(blocks.clone(), Some(root), from.cloned())
+            .reading_ahead(expected, share.max(limits::READ_AHEAD_MIN_BYTES))
+    };
+    roots
+        .zip(std::iter::once(expected).chain(std::iter::repeat(of_others)))
+        .map(cursor)
+        .collect()
 }
 
 #[cfg(test)]

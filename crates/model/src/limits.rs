@@ -149,15 +149,23 @@ pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
-/// Batches of such leaves that it has begun besides the one that it waits for: two are decoded while one is read.
-pub const VALIDATE_BATCHES_AHEAD: usize = 2;
+/// Batches of such leaves that it has begun besides the one that it waits for: its sample takes 20 round trips.
+pub const VALIDATE_BATCHES_AHEAD: usize = 4;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
-/// A scan requests its leaves in batches of this size, and holds up to three of them for each layer. At 30 ms for a request to a
-/// bucket, that gives 70 MB/s for each collection.
-pub const READ_AHEAD_BYTES: u64 = MIB as u64;
-/// Requests for one such batch that run at once, if its leaves are scattered over packs: half of the usual 16.
+/// The leaves that a scan or a compaction requests ahead, in all layers together. At 40 ms for a request to a bucket, that
+/// gives 500 MB/s for each collection, which is more than a core decodes.
+pub const READ_AHEAD_BYTES: u64 = 24 * MIB as u64;
+/// The least share of one layer or run in that: one batch is read while another is consumed.
+pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
+/// Requests for one batch of blocks that run at once, if they are scattered over packs. A scan has up to eight batches.
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
+/// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
+pub const READ_AHEAD_LISTED_MAX: usize = 500_000;
+/// Small collections that are compacted in one batch. An image waits for it: about a second on a distant bucket.
+pub const COMPACTED_TOGETHER_MAX: usize = 256;
+/// Small collections that are compacted at once, so that they do not each wait for a bucket.
+pub const COLLECTIONS_AT_ONCE: usize = 16;
 /// A compaction counts as cheap if it rewrites at most this many times the bytes of changes.
 pub const COMPACT_CHEAP_FACTOR: u64 = 4;
 

@@ -101,10 +101,23 @@ impl Blocks for Overlay {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        match ids.iter().all(|id| self.scratch.contains(*id)) {
-            true => self.scratch.read_ahead(ids),
-            false => self.repository.read_ahead(ids),
-        }
+        let places: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
+        let of = |wanted: bool| {
+            Vec::from_iter(
+                ids.iter()
+                    .zip(&places)
+                    .filter(|(_, is_new)| **is_new == wanted)
+                    .map(|(id, _)| *id),
+            )
+        };
+        let (new, old) = (self.scratch.read_ahead(of(true)), self.repository.read_ahead(of(false)));
+        Box::pin(async move {
+            let (mut new, mut old) = (new.await.into_iter(), old.await.into_iter());
+            places
+                .into_iter()
+                .map(|is_new| if is_new { new.next()? } else { old.next()? })
+                .collect()
+        })
     }
 
     fn contains(&self, id: BlockId) -> bool {
@@ -502,7 +515,10 @@ impl Source for PointInTimeData {
         if capped {
             return Ok(Box::new(CappedRows::new(&self.head, uuid, after)));
         }
-        let scan = self.head.scan(uuid, after.clone().map(DocumentKey)).map_err(backup)?;
+        let scan = self
+            .head
+            .scan_to_end(uuid, after.clone().map(DocumentKey))
+            .map_err(backup)?;
         Ok(Box::new(KeyedRows::new(scan, after)))
     }
 }

@@ -34,7 +34,7 @@ pub async fn manifest(set: &ReplicaSetContext, incarnation: Incarnation, name: &
 #[cfg(test)]
 mod tests {
     use headwater_head::HeadError;
-    use headwater_head::tree::{Cursor, Position, Root, TreeWriter};
+    use headwater_head::tree::{Cursor, Expected, Position, Root, TreeWriter};
     use headwater_host::Host;
     use headwater_store::backend::memory::{Fault, MemoryObjects};
     use headwater_store::pack::{PackSettings, PackStore};
@@ -68,7 +68,11 @@ mod tests {
 
     /// Verifies and counts all records but those of every leaf that `skips` names.
     async fn scan(store: Arc<PackStore>, root: &Root, skips: impl Fn(u32) -> bool) -> Result<u32, HeadError> {
-        let (mut cursor, mut next, mut leaves) = (Cursor::new(store, Some(root), None).reading_ahead(), 0, 0);
+        let (mut cursor, mut next, mut leaves) = (
+            Cursor::new(store, Some(root), None).reading_ahead(Expected::Some, 4 << 20),
+            0,
+            0,
+        );
         loop {
             match cursor.position() {
                 Position::End => return Ok(next),
@@ -102,9 +106,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_cursor_with_a_list_requests_those_leaves_and_no_others() {
+        let (objects, root) = written().await;
+        let (store, mut leaves) = (open(&objects).await, Vec::new());
+        let mut cursor = Cursor::new(store.clone(), Some(&root), None);
+        while let Position::Subtree { level, entry } = cursor.position() {
+            if level > 0 {
+                cursor.open().await.unwrap();
+            } else {
+                leaves.push(entry.clone());
+                cursor.skip();
+            }
+        }
+        let wanted = Vec::from_iter(leaves.iter().step_by(10));
+        let expected = Expected::Listed(wanted.iter().map(|leaf| (leaf.id, leaf.bytes)).collect());
+        let mut cursor = Cursor::new(store.clone(), Some(&root), None).reading_ahead(expected, 1 << 20);
+        let before = objects.calls();
+        for leaf in [wanted[0], &leaves[1]].iter().chain(&wanted[1..]) {
+            assert!(cursor.find(&leaf.last).await.unwrap().is_some());
+            assert!(objects.calls() - before > 1, "the first leaf is requested with others");
+        }
+        assert_eq!(objects.calls() - before, wanted.len() as u64 + 1);
+    }
+
+    #[tokio::test]
     async fn a_batch_that_fails_is_read_again_and_damage_in_one_is_reported() {
         let (objects, root) = written().await;
-        let (store, failing) = (open(&objects).await, objects.calls() + 60);
+        let (store, failing) = (open(&objects).await, objects.calls() + 30);
         objects.set_hook(move |call| match call.number == failing {
             true => Fault::Before(StoreError::unavailable(call.key, "for a moment")),
             false => Fault::Succeed,

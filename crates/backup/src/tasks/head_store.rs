@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use headwater_cluster::{ImageRef, Level};
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
 };
 use headwater_host::{Task, TaskEnded};
-use headwater_model::{Incarnation, Optime, Phase};
+use headwater_model::{Incarnation, Optime, Phase, limits};
 use headwater_store::blocks::Blocks;
 use tokio::sync::OwnedMutexGuard;
 
@@ -30,7 +30,7 @@ pub struct HeadStore {
     /// its budget.
     pub head: Head,
     flush: Option<Running<FlushResult>>,
-    compaction: Option<Running<CompactionResult>>,
+    compaction: Option<Running<Vec<CompactionResult>>>,
     missing: Vec<MissingDocument>,
     written_at_last_image: u64,
     /// The position of the last image that was written of this head, published or not.
@@ -106,9 +106,9 @@ impl HeadStore {
         }
         if self.compaction.is_none()
             && self.flush.is_none()
-            && let Some(job) = self.head.plan_compaction().into_iter().next()
+            && let Some(jobs) = CompactionJob::batches(self.head.plan_compaction()).next()
         {
-            self.compaction = Some(self.start_compaction(job));
+            self.compaction = Some(self.start_compaction(jobs));
         }
         self.set.live_status.set_memtable_bytes(self.head.memtable_bytes());
         Ok(())
@@ -129,19 +129,23 @@ impl HeadStore {
         })
     }
 
-    fn start_compaction(&self, job: CompactionJob) -> Running<CompactionResult> {
+    fn start_compaction(&self, jobs: Vec<CompactionJob>) -> Running<Vec<CompactionResult>> {
         tracing::debug!("compaction begins");
         let blocks = blocks(&self.set);
         self.set.ctx.host.spawn(async move {
-            let done = job.run(blocks).await;
+            let done = stream::iter(jobs)
+                .map(move |job| job.run(blocks.clone()))
+                .buffered(limits::COLLECTIONS_AT_ONCE)
+                .try_collect()
+                .await;
             tracing::debug!("compaction ended");
             done
         })
     }
 
-    fn finish_compaction(&mut self, done: CompactionResult) {
-        let missing = self.head.finish_compaction(done);
-        self.missing.extend(missing);
+    fn finish_compaction(&mut self, results: Vec<CompactionResult>) {
+        self.missing
+            .extend(results.into_iter().flat_map(|done| self.head.finish_compaction(done)));
     }
 
     /// Waits for the running flush and compaction.
@@ -172,7 +176,7 @@ impl HeadStore {
         self.flush().await?;
         for job in self.head.plan_compaction() {
             if healed.contains(&job.collection()) {
-                self.compaction = Some(self.start_compaction(job));
+                self.compaction = Some(self.start_compaction(vec![job]));
                 self.wait_for_background_work().await?;
             }
         }
@@ -188,8 +192,8 @@ impl HeadStore {
     /// Compacts every collection to one layer; returns the documents that were changed but never scanned.
     pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, Fault> {
         self.flush().await?;
-        for job in self.head.force_compaction() {
-            self.compaction = Some(self.start_compaction(job));
+        for jobs in CompactionJob::batches(self.head.force_compaction()) {
+            self.compaction = Some(self.start_compaction(jobs));
             self.wait_for_background_work().await?;
         }
         Ok(self.take_missing())

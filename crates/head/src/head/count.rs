@@ -7,9 +7,11 @@ use headwater_oplog::record::ResolvedRecord;
 use super::Head;
 use crate::collection::{Amount, Collection, document_bytes};
 use crate::error::HeadError;
-use crate::merge::Step;
+use crate::merge::{Merge, Step};
 use crate::scan;
 use crate::stack;
+use crate::touched;
+use crate::tree::Expected;
 
 /// The result of [`Head::count`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,7 +119,19 @@ impl Head {
     }
 
     async fn count_merged(&self, collection: &Collection, has_bottom: bool) -> Result<Count, HeadError> {
-        let mut merge = scan::merged(&self.blocks, collection, None);
+        let runs = |expected| scan::runs(&self.blocks, collection, None, expected);
+        let expected = match collection.layers().first() {
+            Some(bottom) if has_bottom && bottom.root.level > 0 && collection.omitted.is_none() => {
+                let changes = Merge::new(runs(Expected::Some).split_off(1));
+                Expected::Listed(
+                    touched::survey(&self.blocks, &bottom.root, changes, u64::MAX)
+                        .await?
+                        .leaves,
+                )
+            }
+            _ => Expected::Some,
+        };
+        let mut merge = Merge::new(runs(expected));
         let mut count = Count {
             is_exact: true,
             ..Count::default()

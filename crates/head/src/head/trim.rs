@@ -26,6 +26,7 @@ use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::scan::{self, Scan};
 use crate::stack;
+use crate::tree::Expected;
 
 /// Documents by their place in natural order, oldest first. Within a capped collection places are unique.
 type Places = BTreeSet<(u64, DocumentKey)>;
@@ -172,7 +173,7 @@ fn exceeds(collection: &Collection, slack_percent: u64) -> Result<bool, HeadErro
 /// Place, length and key of each document, oldest first.
 async fn places(blocks: &Arc<dyn Blocks>, collection: &Collection) -> Result<Vec<(u64, u64, DocumentKey)>, HeadError> {
     let mut oldest_first = Vec::new();
-    let mut scan = Scan::new(blocks, collection, None);
+    let mut scan = Scan::new(blocks, collection, None, Expected::All);
     loop {
         let batch = scan.next_batch().await?;
         if batch.is_empty() {

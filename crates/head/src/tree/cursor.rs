@@ -9,7 +9,7 @@ use headwater_model::{BlockId, limits};
 use headwater_store::blocks::Blocks;
 
 use super::Root;
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{Expected, ReadAhead};
 use crate::error::HeadError;
 
 /// A position before a record or before an unopened subtree. It moves forward only.
@@ -81,9 +81,9 @@ impl Cursor {
         }
     }
 
-    /// For a caller that opens most subtrees: the cursor also holds the next leaves, see [`limits::READ_AHEAD_BYTES`].
-    pub fn reading_ahead(self) -> Self {
-        let ahead = Some(Box::default());
+    /// Lets the cursor request up to so many bytes of the leaves that it is expected to open.
+    pub fn reading_ahead(self, expected: Expected, bytes: u64) -> Self {
+        let ahead = Some(Box::new(ReadAhead::new(expected, bytes)));
         Cursor { ahead, ..self }
     }
 
@@ -169,8 +169,14 @@ impl Cursor {
         if self.path.len() > limits::TREE_MAX_LEVELS {
             return Err(fault(NodeFault::TooDeep));
         }
-        let raw = match &mut self.ahead {
-            Some(ahead) if level == 0 => ahead.read(&*self.blocks, &node.children[*at..]).await?,
+        let parents = match self.path.iter().nth_back(1) {
+            Some(Open::Interior { node, at }) => Some(&node.children[*at..]),
+            _ => None,
+        };
+        // A root goes through the cache, since nothing can be read along with it.
+        let raw = match (&mut self.ahead, parents, level) {
+            (Some(ahead), Some(parents), 0) => ahead.leaf(&*self.blocks, &node.children[*at..], parents).await?,
+            (Some(ahead), _, 1) => ahead.parent(&*self.blocks, id).await?,
             _ => self.blocks.get(id).await?,
         };
         let decoded = Node::decode(raw, level).map_err(fault)?;

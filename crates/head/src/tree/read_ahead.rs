@@ -1,4 +1,4 @@
-//! Requests the leaves of a scan before it reaches them, so that it does not wait for a disk or a bucket at each.
+//! Requests the leaves of a cursor before it reaches them, so that it does not wait for a disk or a bucket at each.
 
 use std::collections::VecDeque;
 
@@ -7,56 +7,167 @@ use headwater_model::{BlockId, limits};
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 
-use super::Entry;
+use super::{Entry, Node};
 
-/// The batches that are read while the scan consumes an earlier one.
-const BATCHES_AHEAD: u64 = 2;
-/// The scan must have consumed so many times the size of a batch, so that one that ends early has read little in vain.
-const CONSUMED_PER_BATCH: u64 = 8;
+/// The window is requested in so many batches, so that most of it is on its way while one is consumed.
+const BATCHES: u64 = 8;
+/// A reader that may stop has consumed so many times its window, once that exceeds [`limits::SCAN_BATCH_BYTES`].
+const CONSUMED_PER_WINDOW: u64 = 3;
 
-/// The leaves that a cursor has requested.
+/// Leaves in the order of their keys, each with the bytes of its values.
+pub type Leaves = VecDeque<(BlockId, u64)>;
+
+/// Which leaves a cursor is expected to open. Only its speed depends on that.
+#[derive(Clone, Debug)]
+pub enum Expected {
+    /// Consecutive ones, but it may stop or skip at any time.
+    Some,
+    /// All from its position on.
+    All,
+    /// These, and few others before the last of them.
+    Listed(Leaves),
+}
+
+/// The leaves that a cursor will open.
 #[derive(Default)]
 pub(super) struct ReadAhead {
-    /// The bytes of the leaves that were consumed since a requested one was skipped.
+    /// The largest window: the bytes that are requested and not consumed.
+    most: u64,
+    /// The bytes that were consumed since the cursor went elsewhere than expected.
     consumed: u64,
-    /// The leaves of `arrived`, then those of `batches`.
-    requested: VecDeque<BlockId>,
+    /// Whether `known` is what is left of [`Expected::Listed`].
+    is_listed: bool,
+    /// The next leaves. The first `requested` are those of `arrived`, then those of `batches`.
+    known: Leaves,
+    requested: usize,
     arrived: VecDeque<Option<Bytes>>,
     /// Each with the number of its leaves.
     batches: VecDeque<(usize, Reading)>,
+    /// The parents after the open one whose children are in `known`; without bytes if one could not be read.
+    parents: VecDeque<(BlockId, Option<Bytes>)>,
 }
 
-/// How many leaves the next batch has, if the first `requested` of these are requested; `None` if none is due.
-fn next_batch(leaves: &[Entry], requested: usize, consumed: u64) -> Option<usize> {
-    let size = (consumed / CONSUMED_PER_BATCH).min(limits::READ_AHEAD_BYTES);
-    let (before, rest) = leaves.split_at_checked(requested)?;
-    let ahead: u64 = before.iter().skip(1).map(|leaf| leaf.bytes).sum();
-    if size < limits::LEAF_MAX_BYTES as u64 || ahead >= BATCHES_AHEAD * size || rest.is_empty() {
-        return None;
-    }
+/// The window grows with what was consumed, so that a reader that stops early has read little in vain.
+fn window(consumed: u64, most: u64) -> u64 {
+    let earned = (consumed / CONSUMED_PER_WINDOW).max(limits::SCAN_BATCH_BYTES as u64);
+    earned.min(consumed).min(most)
+}
+
+/// How many leaves the next batch has, if the first `requested` are requested; `None` while the window has no room for one.
+fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
+    let size = (window / BATCHES).max(limits::LEAF_MAX_BYTES as u64);
+    let ahead: u64 = known.range(..requested).skip(1).map(|(_, bytes)| bytes).sum();
     let mut bytes = 0;
-    let last = rest.iter().position(|leaf| {
-        bytes += leaf.bytes;
-        bytes >= size
+    let batch = known.range(requested..).take_while(|(_, more)| {
+        bytes += more;
+        bytes - more < size
     });
-    Some(last.map_or(rest.len(), |last| last + 1))
+    (ahead + size <= window).then(|| batch.count())
+}
+
+fn listed(leaves: &[Entry]) -> impl Iterator<Item = (BlockId, u64)> {
+    // Keys take memory too, and are all that a layer of deletions has.
+    leaves
+        .iter()
+        .map(|leaf| (leaf.id, leaf.bytes + leaf.records * leaf.last.len() as u64))
 }
 
 impl ReadAhead {
-    /// Reads the first of these leaves, which are the remaining children of their parent.
-    pub(super) async fn read(&mut self, blocks: &dyn Blocks, leaves: &[Entry]) -> Result<Bytes, StoreError> {
-        let leaf = &leaves[0];
-        if self.requested.front().is_some_and(|next| *next != leaf.id) {
-            *self = ReadAhead::default();
+    pub(super) fn new(expected: Expected, most: u64) -> ReadAhead {
+        let (consumed, known) = match expected {
+            Expected::All => (CONSUMED_PER_WINDOW * most, Leaves::new()),
+            Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * most, leaves),
+            Expected::Some | Expected::Listed(_) => (0, Leaves::new()),
+        };
+        ReadAhead {
+            most,
+            consumed,
+            is_listed: !known.is_empty(),
+            known,
+            ..ReadAhead::default()
         }
-        while let Some(count) = next_batch(leaves, self.requested.len(), self.consumed) {
-            let ids: Vec<BlockId> = leaves[self.requested.len()..][..count]
+    }
+
+    /// Reads the first of `leaves`, which are the remaining children of their parent. `parents` follow that one.
+    pub(super) async fn leaf(
+        &mut self,
+        blocks: &dyn Blocks,
+        leaves: &[Entry],
+        parents: &[Entry],
+    ) -> Result<Bytes, StoreError> {
+        let id = leaves[0].id;
+        let mut near = self.known.iter().take(self.requested + 1);
+        let skipped = match near.position(|(known, _)| *known == id) {
+            Some(skipped) => skipped,
+            None if self.is_listed => return blocks.get(id).await,
+            None => {
+                *self = ReadAhead {
+                    most: self.most,
+                    consumed: if self.known.is_empty() { self.consumed } else { 0 },
+                    known: listed(leaves).collect(),
+                    ..ReadAhead::default()
+                };
+                0
+            }
+        };
+        for _ in 0..skipped {
+            self.take().await;
+        }
+        self.request(blocks, parents).await;
+        self.consumed += leaves[0].bytes;
+        match self.take().await {
+            Some(raw) => Ok(raw),
+            None => blocks.get(id).await,
+        }
+    }
+
+    /// Reads a parent of leaves.
+    pub(super) async fn parent(&mut self, blocks: &dyn Blocks, id: BlockId) -> Result<Bytes, StoreError> {
+        match std::iter::from_fn(|| self.parents.pop_front()).find(|(known, _)| *known == id) {
+            Some((_, Some(raw))) => Ok(raw),
+            _ => blocks.get(id).await,
+        }
+    }
+
+    /// Fills the window.
+    async fn request(&mut self, blocks: &dyn Blocks, parents: &[Entry]) {
+        while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.most)) {
+            if count > 0 {
+                let ids = self.known.range(self.requested..).take(count).map(|(id, _)| *id);
+                self.batches.push_back((count, blocks.read_ahead(ids.collect())));
+                self.requested += count;
+            } else if !self.is_listed
+                && self.parents.len() < parents.len()
+                && self.parents.iter().all(|(_, raw)| raw.is_some())
+            {
+                self.list_children(blocks, &parents[self.parents.len()..]).await;
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Reads the first few of these parents together. The cursor reports one that cannot be read when it gets there.
+    async fn list_children(&mut self, blocks: &dyn Blocks, parents: &[Entry]) {
+        let ids = Vec::from_iter(
+            parents
                 .iter()
-                .map(|one| one.id)
-                .collect();
-            self.requested.extend(&ids);
-            self.batches.push_back((count, blocks.read_ahead(ids)));
+                .take(limits::READ_AHEAD_REQUESTS_AT_ONCE)
+                .map(|one| one.id),
+        );
+        let mut raws = blocks.read_ahead(ids.clone()).await.into_iter();
+        for id in ids {
+            let raw = raws.next().flatten();
+            let Some(Ok(Node::Interior(node))) = raw.clone().map(|raw| Node::decode(raw, 1)) else {
+                return self.parents.push_back((id, None));
+            };
+            self.known.extend(listed(&node.children));
+            self.parents.push_back((id, raw));
         }
+    }
+
+    /// Removes the next leaf, and returns it if it was read.
+    async fn take(&mut self) -> Option<Bytes> {
         if self.arrived.is_empty()
             && let Some((count, reading)) = self.batches.front_mut()
         {
@@ -64,14 +175,12 @@ impl ReadAhead {
             self.arrived.resize(*count, None);
             self.batches.pop_front();
         }
-        let raw = match self.arrived.front().cloned().flatten() {
-            Some(raw) => raw,
-            None => blocks.get(leaf.id).await?,
-        };
-        self.arrived.pop_front();
-        self.requested.pop_front();
-        self.consumed += leaf.bytes;
-        Ok(raw)
+        self.known.pop_front();
+        self.requested = self.requested.saturating_sub(1);
+        if self.is_listed && self.known.is_empty() {
+            (self.is_listed, self.consumed) = (false, 0);
+        }
+        self.arrived.pop_front().flatten()
     }
 }
 
@@ -81,30 +190,34 @@ mod tests {
 
     const MIB: u64 = limits::MIB as u64;
 
-    fn leaves(count: usize, bytes: u64) -> Vec<Entry> {
-        let leaf = Entry {
-            last: Bytes::new(),
-            id: BlockId([0; 32]),
-            records: 1,
-            bytes,
-            sealed: true,
-        };
-        vec![leaf; count]
+    fn leaves(count: usize, bytes: u64) -> Leaves {
+        vec![(BlockId([0; 32]), bytes); count].into()
     }
 
     #[test]
-    fn batches_grow_with_what_was_consumed_and_end_with_the_parent() {
-        let usual = leaves(100, MIB / 16);
-        let first = [0, MIB, 2 * MIB, 4 * MIB, 8 * MIB, 100 * MIB].map(|consumed| next_batch(&usual, 0, consumed));
-        assert_eq!(first, [None, None, Some(4), Some(8), Some(16), Some(16)]);
-        let later = [16, 32, 33].map(|requested| next_batch(&usual, requested, 100 * MIB));
-        assert_eq!(later, [Some(16), Some(16), None]);
-        assert_eq!([3, 5].map(|at| next_batch(&usual[..5], at, 100 * MIB)), [Some(2), None]);
+    fn the_window_grows_with_what_was_consumed() {
+        let windows = [0, MIB / 2, 2 * MIB, 9 * MIB, 100 * MIB].map(|consumed| window(consumed, 16 * MIB));
+        assert_eq!(windows, [0, MIB / 2, MIB, 3 * MIB, 16 * MIB]);
+    }
+
+    #[test]
+    fn batches_fill_the_window_and_end_with_the_known_leaves() {
+        let usual = leaves(200, MIB / 16);
+        let first = [0, MIB / 8, MIB, 8 * MIB].map(|window| next_batch(&usual, 0, window));
+        assert_eq!(first, [None, None, Some(4), Some(16)]);
+        assert_eq!(
+            [113, 114].map(|requested| next_batch(&usual, requested, 8 * MIB)),
+            [Some(16), None]
+        );
+        assert_eq!(
+            [3, 5].map(|at| next_batch(&leaves(5, MIB / 16), at, 8 * MIB)),
+            [Some(2), Some(0)]
+        );
     }
 
     #[test]
     fn one_huge_leaf_is_read_ahead() {
-        let batches = [0, 1, 2].map(|requested| next_batch(&leaves(9, 12 * MIB), requested, 100 * MIB));
+        let batches = [0, 1, 2].map(|requested| next_batch(&leaves(9, 12 * MIB), requested, 8 * MIB));
         assert_eq!(batches, [Some(1), Some(1), None]);
     }
 }

@@ -384,6 +384,9 @@ impl Blocks for PackStore {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        if ids.is_empty() {
+            return Box::pin(std::future::ready(Vec::new()));
+        }
         let read = read_ahead::read(self.inner.clone(), self.host.clone(), ids);
         Box::pin(self.host.spawn(read).map(Result::unwrap_or_default))
     }

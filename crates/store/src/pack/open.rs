@@ -11,7 +11,8 @@ use crate::objects::{ObjectMeta, StoreError};
 
 /// Enough for the index of a pack of 700 blocks, which is more than a usual pack has.
 const END_GUESS: u64 = 32 << 10;
-const READS_AT_ONCE: usize = 16;
+/// A new owner waits for these reads. A distant bucket answers so many for 20 GB of packs in a second.
+const READS_AT_ONCE: usize = 64;
 /// Each listing has fewer new packs than the one before, and so less time in which one can be deleted.
 const LISTINGS: usize = 4;
 

@@ -66,6 +66,7 @@ pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>) -> Vec<Optio
                 raws[position] = format::unpack_block(&inner.naming, ids[position], &block).ok();
             }
         }
+        inner.state().figures.blocks_read += raws.iter().flatten().count() as u64;
         raws
     };
     host.blocking(unpack).await
