@@ -166,7 +166,11 @@ impl Window {
         let greatest = oldest
             .as_ref()
             .and_then(|held| Some(held.piece.key(held.left.clone().last()?)));
-        let sorted = self.take(|key| Some(key) <= greatest);
+        // With random keys only a few documents would stay, and each of them would soon end another short run.
+        let is_random = self.held.back().is_some_and(|Held { piece, left }| {
+            !left.is_empty() && Some(piece.key(left.start.midpoint(left.end))) <= greatest
+        });
+        let sorted = self.take(|key| is_random || Some(key) <= greatest);
         self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
         sorted
     }
@@ -232,6 +236,7 @@ fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
     while let Some((Reverse(key), which, at)) = heads.pop() {
         let Held { piece, left } = &pieces[which].1;
         let end = match heads.peek() {
+            Some((Reverse(other), ..)) if at + 1 < left.end && piece.key(at + 1) >= *other => at + 1,
             Some((Reverse(other), ..)) => piece.end_of(at + 1..left.end, |key| key < *other),
             None => left.end,
         };

@@ -5,12 +5,14 @@
 //! continues. At the end the runs are merged, at most
 //! [`limits::MERGE_FAN_IN`] at a time. So memory is bounded for any collection: by the slices of the runs being built,
 //! or by one node per level of each run being merged. Runs that do not overlap, as when documents were scanned in the
-//! order of their `_id`s, are concatenated: whole subtrees are taken over. Merges leave blocks behind that nothing refers to.
+//! order of their `_id`s, are concatenated: whole subtrees are taken over. Runs of random `_id`s interleave, so every
+//! leaf is rewritten; several ranges of keys are merged at once then. Merges leave blocks behind that nothing refers to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use headwater_block::boundary;
 use headwater_block::list::ListedLeaf;
 use headwater_block::node::record_len;
@@ -23,8 +25,21 @@ use crate::collection::{Layer, is_capped};
 use crate::error::HeadError;
 use crate::merge::{Merge, Run, Step, Value};
 use crate::stack;
-use crate::tree::{Cursor, Root, TreeWriter};
+use crate::tree::{self, Cursor, Expected, Position, Root, TreeWriter};
 use crate::yield_budget::YieldBudget;
+
+/// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
+const INTERLEAVED_OVER: usize = 8;
+
+/// The keys from the first on, and below the second.
+#[derive(Clone, Debug, Default)]
+pub struct KeyRange(Option<Bytes>, Option<Bytes>);
+
+impl KeyRange {
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.1.as_ref().is_none_or(|end| key < end)
+    }
+}
 
 /// One sync slice.
 #[derive(Clone, Debug)]
@@ -48,7 +63,7 @@ pub struct Built {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortedRun {
     root: Option<Root>,
-    /// Its least key, which a root does not name.
+    /// None of its keys is below this one. A root names only the last.
     first: Bytes,
     next_place: u64,
 }
@@ -124,27 +139,62 @@ impl Builder {
     /// Merges all runs of a collection, ordered by part, then by number, into its bottom layer. If a document is in two
     /// of them, the one in the later run counts.
     pub async fn merge(&self, runs: Vec<SortedRun>) -> Result<Built, HeadError> {
-        let next_place = runs.iter().map(|run| run.next_place).max().unwrap_or_default();
-        let mut groups = overlapping(runs);
-        for roots in &mut groups {
-            while roots.len() > limits::MERGE_FAN_IN {
-                let mut merged = Vec::new();
-                for adjacent in roots.chunks(limits::MERGE_FAN_IN) {
-                    merged.extend(self.concatenated(&[adjacent.to_vec()]).await?);
-                }
-                *roots = merged;
-            }
-        }
-        let root = self.concatenated(&groups).await?;
+        let SortedRun { root, next_place, .. } = self.merge_range(runs, KeyRange::default()).await?;
         Ok(Built {
             layer: root.map(|root| Layer { root, plain: true }),
             next_place,
         })
     }
 
+    /// Divides the keys of these runs into ranges that take about equally long to merge: a single one, unless runs interleave.
+    pub async fn ranges(&self, runs: &[SortedRun]) -> Result<Vec<KeyRange>, HeadError> {
+        let interleaved = overlapping(runs.to_vec())
+            .into_iter()
+            .filter(|group| group.len() > INTERLEAVED_OVER);
+        let sample = interleaved.flatten().max_by_key(|root| root.bytes);
+        let (mut cursor, mut keys) = (Cursor::new(self.blocks.clone(), sample.as_ref(), None), Vec::new());
+        while let Position::Subtree { level, entry } = cursor.position() {
+            if level == 0 {
+                keys.push(entry.last.clone());
+                cursor.skip();
+            } else {
+                cursor.open().await?;
+            }
+        }
+        let mut bounds =
+            Vec::from_iter((1..limits::MERGED_RANGES).filter_map(|n| keys.get(n * keys.len() / limits::MERGED_RANGES)));
+        bounds.dedup();
+        let bound = |n: usize| bounds.get(n).copied().cloned();
+        Ok((0..=bounds.len())
+            .map(|n| KeyRange(n.checked_sub(1).and_then(bound), bound(n)))
+            .collect())
+    }
+
+    /// Like [`Builder::merge`] for a range of keys. The results for all [`Builder::ranges`] are runs that do not overlap.
+    pub async fn merge_range(&self, mut runs: Vec<SortedRun>, range: KeyRange) -> Result<SortedRun, HeadError> {
+        let next_place = runs.iter().map(|run| run.next_place).max().unwrap_or_default();
+        let first = range.0.clone().unwrap_or_default();
+        runs.retain(|run| range.ends_after(&run.first) && run.root.as_ref().is_some_and(|root| root.last >= first));
+        let mut groups = overlapping(runs);
+        for roots in &mut groups {
+            let mut at = 0;
+            while let Some(adjacent) = next_merge(roots.len(), at) {
+                let merged = self.concatenated(&[roots[adjacent.clone()].to_vec()], &range).await?;
+                at = adjacent.start + 1;
+                roots.splice(adjacent, merged);
+            }
+        }
+        let root = self.concatenated(&groups, &range).await?;
+        Ok(SortedRun {
+            root,
+            first,
+            next_place,
+        })
+    }
+
     /// One tree of these groups of runs; all keys of a group are below those of the next.
-    async fn concatenated(&self, groups: &[Vec<Root>]) -> Result<Option<Root>, HeadError> {
-        if let [group] = groups
+    async fn concatenated(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
+        if let ([group], KeyRange(None, None)) = (groups, range)
             && let [only] = &group[..]
         {
             return Ok(Some(only.clone()));
@@ -152,7 +202,7 @@ impl Builder {
         let mut writer = TreeWriter::new(self.blocks.clone());
         let mut pace = YieldBudget::default();
         for group in groups {
-            self.merge_into(&mut writer, group, &mut pace).await?;
+            self.merge_into(&mut writer, group, range, &mut pace).await?;
         }
         writer.finish().await
     }
@@ -161,25 +211,43 @@ impl Builder {
         &self,
         writer: &mut TreeWriter,
         runs: &[Root],
+        range: &KeyRange,
         pace: &mut YieldBudget,
     ) -> Result<(), HeadError> {
-        let cursor = |root| Run::<()>::Tree(Cursor::new(self.blocks.clone(), Some(root), None));
-        let mut merge = Merge::new(runs.iter().map(cursor).collect());
+        let interleaves = runs.len() > INTERLEAVED_OVER;
+        let expected = if interleaves { Expected::All } else { Expected::Some };
+        let mut cursors = tree::cursors(&self.blocks, runs.iter(), range.0.as_ref(), expected);
+        // The first subtree of a cursor may begin before the range, and must not be taken whole.
+        if interleaves || range.0.is_some() {
+            try_join_all(cursors.iter_mut().map(Cursor::descend)).await?;
+        }
+        let mut merge = Merge::<()>::new(cursors.into_iter().map(Run::Tree).collect());
         loop {
-            match merge.next(|_, level, entry| writer.could_reuse(level, entry)).await? {
-                None => return Ok(()),
+            match merge
+                .next(|_, level, entry| range.ends_after(&entry.last) && writer.could_reuse(level, entry))
+                .await?
+            {
                 Some(Step::Subtree { level, entry, .. }) => {
                     writer.reuse(level, &entry).await?;
                 }
-                Some(Step::Record { key, oldest, mut newer }) => {
+                Some(Step::Record { key, oldest, mut newer }) if range.ends_after(&key) => {
                     if let Value::Stored(value) = newer.pop().unwrap_or(oldest).1 {
                         writer.add(key, &value).await?;
                     }
                 }
+                None | Some(Step::Record { .. }) => return Ok(()),
             }
             pace.step().await;
         }
     }
+}
+
+/// Which of so many runs to merge next, if those before `at` were merged in this pass. It takes no more than it must for the
+/// rest to fit into one merge, since each of them is stored once more.
+fn next_merge(runs: usize, at: usize) -> Option<std::ops::Range<usize>> {
+    let count = (runs.checked_sub(limits::MERGE_FAN_IN + 1)? + 2).min(limits::MERGE_FAN_IN);
+    let start = if at + 1 < runs { at } else { 0 };
+    Some(start..runs.min(start + count))
 }
 
 /// Groups the runs whose ranges of keys overlap. The groups are in the order of their keys, and the runs of each keep theirs.

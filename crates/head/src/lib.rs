@@ -35,7 +35,7 @@ pub mod tree;
 mod yield_budget;
 
 pub use audit::{Audited, Sample};
-pub use build::{Builder, Built, SlicePayload, SortedRun};
+pub use build::{Builder, Built, KeyRange, SlicePayload, SortedRun};
 pub use collection::Collection;
 pub use compact::{CompactionJob, CompactionResult, MissingDocument};
 pub use error::{HeadError, HeadFault};

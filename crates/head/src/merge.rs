@@ -3,10 +3,16 @@
 //! The runs are given oldest first. Records with the same key come out together. If no other run has keys within a
 //! subtree, the caller can take it whole, without reading it. To find out, the merge opens the smaller subtrees first.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use bytes::Bytes;
 
 use crate::error::HeadError;
 use crate::tree::{Cursor, Entry, Hole, Position};
+
+/// With more runs than a stack has, a heap finds the next one faster than a look at each.
+const HEAP_OVER: usize = 12;
 
 /// One sorted run. `M` is the type of the values that a run in memory holds.
 pub enum Run<M> {
@@ -52,6 +58,8 @@ pub struct Merge<M> {
     runs: Vec<Run<M>>,
     /// This run alone has keys below the given one. `None` as key: no other run has any more.
     alone: Option<(usize, Option<Bytes>)>,
+    /// The other runs with their next keys, if there are many; else empty.
+    others: BinaryHeap<Reverse<(Bytes, usize)>>,
     /// The subtree that could not be opened.
     hole: Option<Hole>,
 }
@@ -118,6 +126,7 @@ impl<M> Merge<M> {
         Merge {
             runs,
             alone: None,
+            others: BinaryHeap::new(),
             hole: None,
         }
     }
@@ -178,16 +187,37 @@ impl<M> Merge<M> {
                         self.open(run).await?;
                         continue;
                     }
+                    Position::Record(_) if !self.others.is_empty() => {
+                        self.alone = self.successor(run);
+                        continue;
+                    }
                     _ => self.alone = None,
                 }
             }
             match self.choose(&take) {
                 Choice::End => return Ok(None),
                 Choice::Open(run) => self.open(run).await?,
-                Choice::Alone(run, limit) => self.alone = Some((run, limit)),
+                Choice::Alone(run, limit) => {
+                    self.alone = Some((run, limit));
+                    if self.runs.len() > HEAP_OVER {
+                        // None of them is at a subtree, or that would have been opened.
+                        let others = self.runs.iter().enumerate().filter(|(at, _)| *at != run);
+                        self.others = others
+                            .filter_map(|(at, other)| Some(Reverse((other.bound_to_keep()?, at))))
+                            .collect();
+                    }
+                }
                 Choice::Together => return Ok(self.take_together()),
             }
         }
+    }
+
+    /// Which of the others is alone once `run` has reached its limit; `None` if several runs are at the least key.
+    fn successor(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
+        let waiting = Reverse((self.runs[run].bound_to_keep()?, run));
+        let Reverse((key, next)) = std::mem::replace(&mut *self.others.peek_mut()?, waiting);
+        let Reverse((limit, _)) = self.others.peek()?;
+        (key < *limit).then(|| (next, Some(limit.clone())))
     }
 
     fn choose(&self, take: &impl Fn(usize, u8, &Entry) -> bool) -> Choice {

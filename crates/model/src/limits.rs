@@ -143,6 +143,8 @@ pub const PENDING_CHANGES_MAX_BYTES: usize = 8 * MIB;
 pub const BUILD_RUN_SLICES: u32 = 4;
 /// Runs of an initial sync that are built at once.
 pub const BUILD_RUNS_AT_ONCE: usize = 2;
+/// Ranges of keys in which interleaved runs are merged at once. Each takes a core, and 32 MiB for [`MERGE_FAN_IN`] runs.
+pub const MERGED_RANGES: usize = 4;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
 /// Collections that it reads at once, so that thousands of small ones do not each wait for the store.

@@ -160,6 +160,7 @@ impl InitialSyncMerge {
                 head.add_collection(&meta, builder.merge(runs).await?);
                 continue;
             }
+            let runs = untangled(&self.host, &builder, runs, &mut self.aborts).await?;
             if merging.len() >= limits::BUILD_RUNS_AT_ONCE
                 && let Some(built) = merging.next().await
             {
@@ -207,6 +208,29 @@ impl Drop for InitialSyncMerge {
     fn drop(&mut self) {
         self.aborts.iter().for_each(AbortHandle::abort);
     }
+}
+
+/// Merges runs that interleave, in a task for each range of keys.
+async fn untangled(
+    host: &Host,
+    builder: &Builder,
+    runs: Vec<SortedRun>,
+    aborts: &mut Vec<AbortHandle>,
+) -> Result<Vec<SortedRun>, Fault> {
+    let ranges = builder.ranges(&runs).await?;
+    if ranges.len() == 1 {
+        return Ok(runs);
+    }
+    let tasks = Vec::from_iter(ranges.into_iter().map(|range| {
+        let (builder, runs) = (builder.clone(), runs.clone());
+        host.spawn(async move { builder.merge_range(runs, range).await })
+    }));
+    aborts.extend(tasks.iter().map(Task::abort_handle));
+    let mut merged = Vec::new();
+    for task in tasks {
+        merged.push(task.await??);
+    }
+    Ok(merged)
 }
 
 /// The runs of a group, in the order of its slices. These have both forms if the agent was upgraded between them.

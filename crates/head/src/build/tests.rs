@@ -46,7 +46,11 @@ async fn built(blocks: &Arc<MemoryBlocks>, meta: &CollectionMeta, slices: Vec<Sl
     for some in slices.chunks(per_run) {
         runs.push(builder.run(meta, some).await.unwrap());
     }
-    builder.merge(runs).await.unwrap()
+    let mut merged = Vec::new();
+    for range in builder.ranges(&runs).await.unwrap() {
+        merged.push(builder.merge_range(runs.clone(), range).await.unwrap());
+    }
+    builder.merge(merged).await.unwrap()
 }
 
 /// The place of the `n`th document; for the one after the last, the end of the last slice.
@@ -263,4 +267,33 @@ fn leaves_in_order_get_only_parents_and_lost_or_capped_ones_are_refused() {
             assert!(fault.to_string().contains(why), "{fault}");
         }
     });
+}
+
+#[test]
+fn interleaved_runs_are_merged_in_ranges_of_similar_size() {
+    let documents: Vec<_> = (0..60_000).map(|n| document((n * 1997) % 50_000, n as usize)).collect();
+    block_on(async {
+        let (builder, mut runs, mut merged) = (Builder::new(memory()), Vec::new(), Vec::new());
+        for slice in slices(&documents, 6000) {
+            runs.push(builder.run(&meta(doc! {}), &[slice]).await.unwrap());
+        }
+        assert_eq!(builder.ranges(&runs[..3]).await.unwrap().len(), 1);
+        for range in builder.ranges(&runs).await.unwrap() {
+            merged.push(builder.merge_range(runs.clone(), range).await.unwrap());
+        }
+        let records = Vec::from_iter(merged.iter().map(|run| run.root.as_ref().unwrap().records));
+        assert!(records.iter().all(|records| *records < 25_000), "{records:?}");
+        assert_eq!(records.iter().sum::<u64>(), 50_000);
+        let root = builder.merge(merged).await.unwrap().layer.map(|layer| layer.root);
+        assert_eq!(root, at_once(&documents, false, 6000).await);
+    });
+}
+
+#[test]
+fn an_early_merge_takes_no_more_runs_than_it_must() {
+    let merges = [(64, 0), (65, 0), (200, 0), (74, 2), (100, 90), (70, 69)].map(|(runs, at)| next_merge(runs, at));
+    assert_eq!(
+        merges,
+        [None, Some(0..2), Some(0..64), Some(2..13), Some(90..100), Some(0..7)]
+    );
 }
