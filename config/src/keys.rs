@@ -114,6 +114,11 @@ pub const STORE_DELETION_DELAY: Key = Key {
     meaning: "how long deletions stay in the trash, the same for all nodes; empty keeps the current value, 7d in a \
               new cluster",
 };
+/// The age at which an oplog slice is stored.
+pub const STORE_OPLOG_INTERVAL: Key = Key {
+    path: "store.oplogInterval",
+    meaning: "how long agents gather oplog entries for one write to the store, from 200ms to 3s; empty for 500ms on a bucket, else 200ms",
+};
 /// Whether object locks are extended.
 pub const STORE_EXTEND_LOCKS: Key = Key {
     path: "store.extendLocks",
@@ -272,7 +277,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 44] = [
+pub const KEYS: [Key; 45] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -286,6 +291,7 @@ pub const KEYS: [Key; 44] = [
     STORE_OPLOG_URI,
     STORE_SYNC_URI,
     STORE_DELETION_DELAY,
+    STORE_OPLOG_INTERVAL,
     STORE_EXTEND_LOCKS,
     STORE_COPIES,
     ENCRYPTION_MASTER_KEY_FILE,

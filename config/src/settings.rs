@@ -52,6 +52,8 @@ pub struct Settings {
     pub deletion_delay_seconds: Option<u64>,
     /// Whether the object locks in the stores of blocks and oplog are extended.
     pub extend_locks: bool,
+    /// The age at which an oplog slice is stored; `None` for what suits the store.
+    pub oplog_interval_ms: Option<u64>,
     /// The second copies.
     pub copies: Vec<CopySettings>,
     /// Where master keys come from; `None` if there are none.
@@ -202,6 +204,13 @@ impl Settings {
             deletion_delay_seconds: lookup.get(keys::STORE_DELETION_DELAY, None, |text| match text {
                 "" => Ok(None),
                 text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
+            })?,
+            oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, |text| {
+                let [least, most] = [limits::OPLOG_SLICE_MAX_AGE_MS, limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS]
+                    .map(crate::quantity::duration_text);
+                (!text.is_empty())
+                    .then(|| time_between(text, &least, &most))
+                    .transpose()
             })?,
             extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
             copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,

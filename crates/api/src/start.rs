@@ -236,6 +236,7 @@ async fn enrol(
 /// Translates the settings for the actors.
 fn tuned(settings: &Settings) -> Tuning {
     Tuning {
+        oplog_interval_ms: settings.oplog_interval_ms,
         memtable_bytes: settings.memtable_budget_bytes,
         block_cache_bytes: settings.block_cache_bytes,
         snapshot_interval_s: settings.snapshot_interval_seconds,
@@ -301,7 +302,7 @@ mod tests {
 
     #[test]
     fn settings_reach_the_work_they_are_about() {
-        let text = "alerts:\n  nodeDown: 20m\n  freeSpace: 3%\n  oplogBehind: 90m\nchecks:\n  readRate: 3MiB\nhead:\n  blockCache: 5MiB\ncluster:\n  heartbeat: 300ms\n";
+        let text = "store:\n  oplogInterval: 2s\nalerts:\n  nodeDown: 20m\n  freeSpace: 3%\n  oplogBehind: 90m\nchecks:\n  readRate: 3MiB\nhead:\n  blockCache: 5MiB\ncluster:\n  heartbeat: 300ms\n";
         let sources = Sources {
             flags: vec![],
             env: &|_| None,
@@ -319,5 +320,6 @@ mod tests {
         assert_eq!(tuning.thresholds.oplog_behind_s, 90 * 60);
         assert_eq!(tuning.check_bytes_per_second, 3 << 20);
         assert_eq!(tuning.block_cache_bytes, 5 << 20);
+        assert_eq!(tuning.oplog_interval_ms, Some(2000));
     }
 }

@@ -77,6 +77,10 @@ pub const OPLOG_SLICE_MAX_AGE_MS: u64 = 200;
 /// The same for a store that bills every request: at Amazon, two writes a second from a busy source cost 26 $ a month,
 /// and five cost 65 $.
 pub const OPLOG_SLICE_MAX_AGE_BILLED_MS: u64 = 500;
+/// The most that `store.oplogInterval` may ask for. A restore to `latest` waits [`PRESENT_WAIT_SECONDS`] for the last slice.
+pub const OPLOG_SLICE_MAX_AGE_CHOSEN_MS: u64 = 3000;
+/// Small objects of an oplog that are read at once. A bucket then gives the 1280 slices that wait for a merge within a second.
+pub const OPLOG_READS_AT_ONCE: usize = 64;
 /// The longest that a daemon holds back an empty answer to a request for orders. An agent gives a daemon three seconds, of which
 /// the leader may take half.
 pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
@@ -477,6 +481,7 @@ pub const UNDER_WAY_MAX_BYTES: usize = 400;
 
 const _: () = assert!(SYNC_SLICE_TARGET_BYTES < SYNC_SLICE_MAX_BYTES && SYNC_SLICE_MAX_BYTES < DOCUMENT_MAX_BYTES);
 const _: () = assert!(OPLOG_SLICE_MAX_AGE_MS <= OPLOG_SLICE_MAX_AGE_BILLED_MS);
+const _: () = assert!(OPLOG_SLICE_MAX_AGE_CHOSEN_MS + IDLE_POLL_PAUSE_MAX_MS <= 1000 * PRESENT_WAIT_SECONDS);
 const _: () = assert!(DOCUMENT_MAX_BYTES < BSON_MAX_BYTES, "replay may exceed the user limit");
 const _: () = assert!(
     BSON_MAX_BYTES < FRAME_MAX_RAW_BYTES,

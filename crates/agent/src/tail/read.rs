@@ -35,7 +35,7 @@ const RECONNECT_AFTER: u32 = 3;
 
 /// How long to gather entries: what the service asks for, within the limits for how far a backup may be behind.
 pub fn slice_age(asked_ms: Option<u64>) -> Duration {
-    let (own, most) = (limits::OPLOG_SLICE_MAX_AGE_MS, limits::OPLOG_SLICE_MAX_AGE_BILLED_MS);
+    let (own, most) = (limits::OPLOG_SLICE_MAX_AGE_MS, limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS);
     Duration::from_millis(asked_ms.unwrap_or(own).clamp(own, most))
 }
 
@@ -369,7 +369,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn runs_close_at_their_size_or_at_their_age_and_join_without_a_gap() {
-        assert_eq!(slice_age(Some(60_000)), slice_age(Some(500)));
+        assert_eq!(slice_age(Some(60_000)), slice_age(Some(3000)));
         let mut cutter = RunSplitter::new(slice_age(None));
         let mut runs = Vec::new();
         for n in 1..=20 {

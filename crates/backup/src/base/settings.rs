@@ -29,6 +29,8 @@ pub struct Tuning {
     pub block_cache_bytes: usize,
     /// Seconds between recovery images of a head that changes.
     pub recovery_image_seconds: u64,
+    /// The age at which agents close an oplog slice; `None` for what suits the store.
+    pub oplog_interval_ms: Option<u64>,
     /// Seconds between scheduled snapshots of a deployment that was added without an interval of its own.
     pub snapshot_interval_s: u64,
     /// The folder for temporary data of restores, which are removed when the restore ends. Without a folder they stay in memory.
@@ -99,6 +101,7 @@ impl Default for Tuning {
             memtable_bytes: limits::MEMTABLE_BUDGET_BYTES,
             block_cache_bytes: limits::BLOCK_CACHE_BYTES,
             recovery_image_seconds: 60,
+            oplog_interval_ms: None,
             // Every six hours, as in Ops Manager.
             snapshot_interval_s: 6 * 3600,
             scratch: Some(std::env::temp_dir().join("headwater-scratch")),

@@ -9,7 +9,7 @@ use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
     Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind,
-    StreamFault, SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder,
+    StreamFault, SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder, TailOrder,
 };
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{DocumentsHeader, SyncSliceHeader, documents};
@@ -73,6 +73,10 @@ impl ReplicaSetContext {
         // position, so the stored tip does not count.
         let begun = sync.as_ref().is_none_or(|order| order.begun.is_some());
         let tail = if begun { stores.oplog.tip().await? } else { None };
+        let tail = tail.map(|tail| TailOrder {
+            slice_age_ms: self.ctx.tuning.oplog_interval_ms.or(tail.slice_age_ms),
+            ..tail
+        });
         Ok(OpenReply {
             incarnation: record.incarnation,
             sync,
