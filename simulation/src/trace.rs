@@ -107,6 +107,7 @@ pub const MARKS: &[&str] = &[
     "settings: schedule changed",
     "snapshot: the scheduled one waited for requested ones",
     "source: a range of ids scanned",
+    "source: a stretch of record ids scanned",
     "source: a scan missed a document",
     "source: a scan went on at a token",
     "source: chunk has a new owner",

@@ -33,6 +33,8 @@ pub struct StreamContext {
     pub server_version: String,
     /// Whether every daemon can read sync slices that consist of leaves.
     pub sends_leaves: bool,
+    /// Whether large collections are read in natural order. Agents before feature level 3 cannot continue such a scan.
+    pub sends_stretches: bool,
     /// What the poll reports.
     pub status: Status,
     /// Limits how fast the scans of all streams read.

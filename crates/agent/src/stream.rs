@@ -139,6 +139,7 @@ impl Stream {
             incarnation: reply.incarnation,
             server_version: request.server_version,
             sends_leaves: reply.level > 1,
+            sends_stretches: reply.level > 2,
             status: Status::with(self.stalls.clone()),
             rate: self.rate.clone(),
             filter: reply.filter.clone(),

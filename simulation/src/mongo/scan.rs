@@ -62,6 +62,9 @@ impl Scan {
                 Ok(token) => token.get_i64("$recordId").unwrap_or(0),
                 Err(_) => 0,
             };
+            if command.contains_key("limit") {
+                trace::mark("source: a stretch of record ids scanned");
+            }
             if after > 0 {
                 trace::mark("source: a scan went on at a token");
                 if mongo.oplog.document(uuid, numbers.record(after), view).is_none() {
@@ -190,7 +193,7 @@ fn worth(number: &Bson) -> f64 {
 /// The record ids that one process of a server uses for documents. In every second process, each group of eight is reversed,
 /// since another server applies the same entries in another order, and so does a restarted one.
 #[derive(Clone, Copy)]
-struct Numbers {
+pub(super) struct Numbers {
     turned: i64,
 }
 
@@ -198,14 +201,14 @@ struct Numbers {
 const RUN: i64 = 8;
 
 impl Numbers {
-    fn of(at: usize, boot: u64) -> Numbers {
+    pub(super) fn of(at: usize, boot: u64) -> Numbers {
         let turns = (at as u64 + boot) % 2 == 1;
         Numbers {
             turned: if turns { RUN - 1 } else { 0 },
         }
     }
 
-    fn number(self, record: i64) -> i64 {
+    pub(super) fn number(self, record: i64) -> i64 {
         (record + RUN) ^ self.turned
     }
 

@@ -5,7 +5,7 @@ use bson::{Bson, Document, RawDocumentBuf, doc};
 use headwater_model::{CollectionUuid, Ts};
 
 use super::oplog::{Count, Meta, binary, id_index};
-use super::scan::by_order;
+use super::scan::{Numbers, by_order};
 use super::set::{Mongo, Role};
 use crate::mutants::{self, Mutant};
 
@@ -247,10 +247,18 @@ impl Mongo {
         if mutants::is(Mutant::FetchFindsNothing) {
             return Ok(Vec::new());
         }
-        let found = self.oplog.documents(uuid, view, 0).map(|(_, document)| document);
-        Ok(found
-            .filter(|document| document.get("_id").is_some_and(|id| ids.contains(&compared(id))))
-            .cloned()
+        let numbers = command
+            .contains_key("showRecordId")
+            .then(|| Numbers::of(at, self.members[at].boot));
+        let shown = |(record, document): (i64, &Document)| {
+            let number = numbers.map(|numbers| ("$recordId".to_owned(), numbers.number(record).into()));
+            document.clone().into_iter().chain(number).collect()
+        };
+        Ok(self
+            .oplog
+            .documents(uuid, view, 0)
+            .filter(|(_, document)| document.get("_id").is_some_and(|id| ids.contains(&compared(id))))
+            .map(shown)
             .collect())
     }
 }

@@ -1,12 +1,13 @@
 //! Chooses how a collection is read.
 //!
 //! Natural order costs the server least. But the daemon must compress documents a second time if they are further from the order
-//! of `_id` than the agent's window can sort, as with UUIDs. Such collections are read through the index of `_id`.
+//! of `_id` than the agent's window can sort, as with UUIDs. Such a collection is read through the index of `_id` if it is
+//! small enough for the server's cache. A large one is not, since each of its documents would cost the server a read from disk.
 
 use bson::{Bson, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 
 use super::listing::FoundCollection;
-use super::plan::{self, DocumentCount, Method};
+use super::plan::{self, DocumentCount, Method, Stretches};
 use crate::context::StreamContext;
 use crate::source::{Member, SourceError, uuid};
 
@@ -53,12 +54,16 @@ pub async fn choose(
     }
     let parts = plan::parts_wanted(size.bytes, settings.split_over_bytes, settings.split_max_parts);
     if parts > 1 {
-        let bounds = boundaries(node, found, parts).await?;
-        return Ok(if bounds.is_empty() {
-            Method::Natural
-        } else {
-            Method::Ranges(bounds)
-        });
+        let ids = sample(node, found, parts * SAMPLE_PER_PART).await?;
+        let bounds = plan::boundaries(&ids, parts);
+        if bounds.is_empty() {
+            return Ok(Method::Natural);
+        }
+        let planned = match ctx.sends_stretches && size.average_bytes() < LARGE_DOCUMENT_BYTES {
+            true => stretches(node, found, &ids, &bounds).await,
+            false => None,
+        };
+        return Ok(planned.map_or(Method::Ranges(bounds), Method::Stretches));
     }
     let (window, document) = (settings.window_bytes() as u64, size.average_bytes());
     if !ctx.sends_leaves || size.bytes <= window / 2 {
@@ -74,6 +79,27 @@ pub async fn choose(
     }
     let parts = settings.split_max_parts.min(settings.scans_at_once as u32);
     Ok(Method::Ranges(boundaries(node, found, parts).await.unwrap_or_default()))
+}
+
+/// As many stretches as `bounds` make ranges, from a sample of ids. `None` if the server does not tell its record ids.
+async fn stretches(
+    node: &Member,
+    found: &FoundCollection,
+    ids: &[RawDocumentBuf],
+    bounds: &[RawDocumentBuf],
+) -> Option<Stretches> {
+    let process = node.hello().await.ok()?.process?;
+    let mut records = record_ids(node, found, ids).await.ok()?;
+    records.sort_unstable();
+    let end = |n: usize| i64::try_from(*records.get(n * records.len() / (bounds.len() + 1))?).ok();
+    let mut ends = (1..=bounds.len()).map(end).collect::<Option<Vec<_>>>()?;
+    ends.dedup();
+    Some(Stretches {
+        member: node.address().to_owned(),
+        process,
+        ends,
+        bounds: bounds.to_vec(),
+    })
 }
 
 /// The boundaries of so many parts of about equal size.

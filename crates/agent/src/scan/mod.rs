@@ -42,7 +42,7 @@ use crate::source::oplog::ReadConcern;
 
 /// Continues an initial sync until the service has accepted its end.
 pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), StreamError> {
-    let nodes = Arc::new(ScanNode::new(ctx.clone()));
+    let nodes = Arc::new(ScanNode::new(ctx.clone(), plan::member(&begun.parts)));
     let node = nodes.get().await?;
     let listing = lasting(ctx, &node).await?;
     let small = small::run(ctx, &nodes, &listing, begun).await?;
@@ -53,6 +53,12 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
     let outcomes = futures::stream::iter(jobs)
         .map(move |job| part::run(shared.clone(), nodes.clone(), job))
         .buffer_unordered(ctx.settings.scans_at_once.max(1));
+    let outcomes = outcomes.map(|outcome| match outcome? {
+        (_, Outcome::Abandoned) => Err(StreamError::Reopen(
+            "the scan of a large collection is planned again".to_owned(),
+        )),
+        ended => Ok(ended),
+    });
     let outcomes: Vec<(CollectionUuid, Outcome)> = outcomes.try_collect().await?;
     dropped.extend(
         outcomes
@@ -157,7 +163,7 @@ async fn plan(
 }
 
 fn count_stored(ctx: &StreamContext, stored: &[PartProgress]) {
-    for part in stored {
+    for part in plan::counting(stored) {
         let counted = plan::counted(&part.resume);
         ctx.status.scan(|scan| {
             scan.documents += counted.documents;

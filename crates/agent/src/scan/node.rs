@@ -19,6 +19,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 pub struct ScanNode {
     ctx: Arc<StreamContext>,
     chosen: Mutex<Option<(Member, Ts)>>,
+    /// The server that was read last. Parts in natural order can continue only there.
+    former: BlockingMutex<Option<String>>,
     /// The server at which a part last made no progress.
     avoided: BlockingMutex<Option<String>>,
     load: BlockingMutex<LoadOfServer>,
@@ -45,11 +47,12 @@ impl LoadOfServer {
 }
 
 impl ScanNode {
-    /// The server is chosen at the first [`ScanNode::get`].
-    pub fn new(ctx: Arc<StreamContext>) -> Self {
+    /// The server is chosen at the first [`ScanNode::get`]; `former` is tried first.
+    pub fn new(ctx: Arc<StreamContext>, former: Option<String>) -> Self {
         ScanNode {
             ctx,
             chosen: Mutex::new(None),
+            former: BlockingMutex::new(former),
             avoided: BlockingMutex::default(),
             load: BlockingMutex::default(),
         }
@@ -73,6 +76,12 @@ impl ScanNode {
             .source
             .level(self.ctx.status.floor(), avoided.as_deref())
             .await?;
+        let former = self.former.lock().clone();
+        let node = match former.filter(|former| former != node.address() && Some(former) != avoided.as_ref()) {
+            Some(former) => self.ctx.source.if_level(&former, mark).await.unwrap_or(node),
+            None => node,
+        };
+        *self.former.lock() = Some(node.address().to_owned());
         self.load().start(node.address());
         *chosen = Some((node.clone(), mark));
         Ok(node)

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use super::gather::{Gathered, Gatherer};
 use super::node::ScanNode;
 use super::pack::{Packed, Packer};
-use super::plan::{Method, Part};
+use super::plan::Part;
 use super::read::{self, ScannedRun};
 use crate::context::{StreamContext, StreamError};
 
@@ -78,6 +78,8 @@ pub enum Outcome {
     Complete,
     /// The collection was dropped during the scan.
     Dropped,
+    /// It is a stretch that cannot be completed, so its collection has more parts now.
+    Abandoned,
 }
 
 /// A sealed slice.
@@ -143,11 +145,7 @@ enum Form {
 impl Sealer {
     fn new(ctx: &StreamContext, job: &Job) -> Sealer {
         let (part, settings) = (&job.part, &ctx.settings);
-        let window = if part.method == Method::Natural {
-            settings.window_bytes()
-        } else {
-            0
-        };
+        let window = if part.is_natural() { settings.window_bytes() } else { 0 };
         let packer = || Packer::new(part.resume(&part.place, part.counted), settings.slice_bytes, window);
         Sealer {
             name: job.name.clone(),

@@ -9,11 +9,12 @@
 //! after a crash, may store the documents in another order. It would accept the token all the same, and documents after
 //! it would be left out without an error. So a token is used only with the process that issued it
 //! (`hello.topologyVersion.processId`, read before and after the cursor is opened). Otherwise the part is scanned again
-//! from its start.
+//! from its start. The same holds for the boundaries of [`Stretches`]: a stretch that has lost its process is *abandoned*, and
+//! the whole collection is then read by ranges of `_id`, which are further parts of the same plan and valid on every member.
 
 use std::collections::BTreeMap;
 
-use bson::{Bson, Document, RawDocumentBuf, doc};
+use bson::{Bson, Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 use headwater_model::CollectionUuid;
 use headwater_protocol::slices::PartProgress;
 
@@ -26,6 +27,45 @@ pub enum Method {
     Natural,
     /// In parts, ordered by `_id` and split at these boundaries, each a document `{_id: …}`.
     Ranges(Vec<RawDocumentBuf>),
+    /// In natural order, as several parts.
+    Stretches(Stretches),
+}
+
+/// The plan of a collection that is read in natural order by several cursors. Its parts are the stretches, then the ranges.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Stretches {
+    /// The address of the server that it was made for.
+    pub member: String,
+    /// The process of that server.
+    pub process: String,
+    /// The last record id of each stretch but the last, ascending.
+    pub ends: Vec<i64>,
+    /// The boundaries of the ranges that are read if a stretch is abandoned.
+    pub bounds: Vec<RawDocumentBuf>,
+}
+
+impl Stretches {
+    fn count(&self) -> u32 {
+        self.ends.len() as u32 + 1
+    }
+
+    fn encoded(&self) -> RawDocumentBuf {
+        let ends: RawArrayBuf = self.ends.iter().copied().collect();
+        let bounds: RawArrayBuf = self.bounds.iter().cloned().collect();
+        rawdoc! { "member": self.member.as_str(), "process": self.process.as_str(), "ends": ends, "bounds": bounds }
+    }
+
+    fn decoded(plan: &RawDocumentBuf) -> Option<Stretches> {
+        let list = |name: &str| plan.get_array(name).ok().map(IntoIterator::into_iter);
+        Some(Stretches {
+            member: plan.get_str("member").ok()?.to_owned(),
+            process: plan.get_str("process").ok()?.to_owned(),
+            ends: list("ends")?.map(|end| end.ok()?.as_i64()).collect::<Option<_>>()?,
+            bounds: list("bounds")?
+                .map(|id| Some(id.ok()?.as_document()?.to_owned()))
+                .collect::<Option<_>>()?,
+        })
+    }
 }
 
 impl Method {
@@ -40,6 +80,28 @@ impl Method {
                 }
                 hasher.finalize().to_hex()[..32].to_owned()
             }
+            Method::Stretches(plan) => blake3::hash(plan.encoded().as_bytes()).to_hex()[..32].to_owned(),
+        }
+    }
+
+    /// The number of its parts in natural order, which come first, and the boundaries of its ranges.
+    fn parts(&self) -> (u32, &[RawDocumentBuf]) {
+        match self {
+            Method::Natural => (1, &[]),
+            Method::Ranges(bounds) => (0, bounds),
+            Method::Stretches(plan) => (plan.count(), &plan.bounds),
+        }
+    }
+
+    /// Where a part begins.
+    pub fn start(&self, part: u32) -> ScanPosition {
+        match self {
+            _ if part >= self.parts().0 => ScanPosition::Range(None),
+            Method::Stretches(plan) if part > 0 => ScanPosition::Natural(Some(ResumeToken {
+                token: rawdoc! { "$recordId": plan.ends[part as usize - 1] },
+                process: plan.process.clone(),
+            })),
+            _ => ScanPosition::Natural(None),
         }
     }
 }
@@ -51,6 +113,8 @@ pub enum ScanPosition {
     Natural(Option<ResumeToken>),
     /// From this `{_id: …}` on, which was read already; without one, from the lower boundary.
     Range(Option<RawDocumentBuf>),
+    /// Nowhere: this stretch cannot be completed.
+    Abandoned,
 }
 
 /// A position in natural order. It names a document by the number under which one server stores it (`$recordId`). Other
@@ -63,6 +127,17 @@ pub struct ResumeToken {
     pub token: RawDocumentBuf,
     /// The server process that issued it.
     pub process: String,
+}
+
+impl ScanPosition {
+    /// The record id up to which a scan in natural order has read. Record ids begin at 1.
+    pub fn record(&self) -> Option<i64> {
+        match self {
+            ScanPosition::Natural(None) => Some(0),
+            ScanPosition::Natural(Some(after)) => after.token.get_i64("$recordId").ok(),
+            ScanPosition::Range(_) | ScanPosition::Abandoned => None,
+        }
+    }
 }
 
 /// One part to scan.
@@ -110,50 +185,71 @@ pub enum RemainingScan {
 impl Part {
     /// Lower and upper boundary of a range.
     pub fn bounds(&self) -> (Option<&RawDocumentBuf>, Option<&RawDocumentBuf>) {
+        let (natural, bounds) = self.method.parts();
+        let bound = |first: u32| bounds.get(self.part.checked_sub(first)? as usize);
+        (bound(natural + 1), bound(natural))
+    }
+
+    /// Whether it is read in natural order, and not by `_id`.
+    pub fn is_natural(&self) -> bool {
+        self.part < self.method.parts().0
+    }
+
+    /// Its plan, if it is a stretch.
+    pub fn stretches(&self) -> Option<&Stretches> {
         match &self.method {
-            Method::Natural => (None, None),
-            Method::Ranges(bounds) => {
-                let below = (self.part as usize).checked_sub(1).and_then(|at| bounds.get(at));
-                (below, bounds.get(self.part as usize))
-            }
+            Method::Stretches(plan) if self.is_natural() => Some(plan),
+            _ => None,
         }
+    }
+
+    /// How many record ids of a stretch lie after `place`; `None` if the part ends with its cursor.
+    pub fn records_left(&self, place: &ScanPosition) -> Option<i64> {
+        Some(
+            self.stretches()?
+                .ends
+                .get(self.part as usize)?
+                .saturating_sub(place.record()?)
+                .max(0),
+        )
     }
 
     /// The `resume` document of a slice, from which the part can continue at `place`.
     pub fn resume(&self, place: &ScanPosition, counted: DocumentCount) -> Document {
         let mut resume = doc! { "documents": counted.documents as i64, "bytes": counted.bytes as i64 };
-        match (&self.method, place) {
-            (Method::Ranges(bounds), ScanPosition::Range(after)) => {
-                resume.insert("bounds", bounds.iter().map(written).collect::<Vec<_>>());
-                if let Some(after) = after {
-                    resume.insert("after", written(after));
-                }
-            }
-            (_, ScanPosition::Natural(Some(token))) => {
-                resume.insert("token", written(&token.token));
-                resume.insert("process", &token.process);
-            }
-            _ => {}
-        }
+        resume.extend(match &self.method {
+            Method::Natural => doc! {},
+            Method::Ranges(bounds) => doc! { "bounds": bounds.iter().map(written).collect::<Vec<_>>() },
+            // An older agent fails at these bounds. Without them, it would take the first stretch for the whole collection.
+            Method::Stretches(plan) => doc! { "bounds": ["needs 0.3.0"], "stretches": written(&plan.encoded()) },
+        });
+        resume.extend(match place {
+            ScanPosition::Range(Some(after)) => doc! { "after": written(after) },
+            ScanPosition::Natural(Some(token)) => doc! { "token": written(&token.token), "process": &token.process },
+            ScanPosition::Abandoned => doc! { "abandoned": true },
+            ScanPosition::Range(None) | ScanPosition::Natural(None) => doc! {},
+        });
         resume
     }
 }
 
 /// The parts of a collection whose scan has not begun.
 pub fn fresh(collection: CollectionUuid, method: Method) -> Vec<Part> {
-    let (parts, place) = match &method {
-        Method::Natural => (1, ScanPosition::Natural(None)),
-        Method::Ranges(bounds) => (bounds.len() as u32 + 1, ScanPosition::Range(None)),
-    };
+    unread(collection, &method, matches!(method, Method::Ranges(_)))
+}
+
+fn unread(collection: CollectionUuid, method: &Method, with_ranges: bool) -> Vec<Part> {
+    let (natural, bounds) = method.parts();
+    let ranges = if with_ranges { bounds.len() as u32 + 1 } else { 0 };
     let part = |part| Part {
         collection,
         part,
         number: 0,
         method: method.clone(),
-        place: place.clone(),
+        place: method.start(part),
         counted: DocumentCount::default(),
     };
-    (0..parts).map(part).collect()
+    (0..natural + ranges).map(part).collect()
 }
 
 /// What is still to scan of a collection, given what the service has stored.
@@ -162,27 +258,58 @@ pub fn left(collection: CollectionUuid, progress: &[PartProgress]) -> Result<Rem
     let Some(any) = known.values().next() else {
         return Ok(RemainingScan::Everything);
     };
-    let method = match any.resume.get_array("bounds") {
-        Ok(bounds) => Method::Ranges(bounds.iter().map(read).collect::<Result<_, _>>()?),
-        Err(_) => Method::Natural,
-    };
-    let mut parts = fresh(collection, method);
+    let (method, is_abandoned) = (method(&any.resume)?, is_abandoned(progress));
+    let mut parts = unread(collection, &method, is_abandoned || matches!(method, Method::Ranges(_)));
     for part in &mut parts {
         if let Some(progress) = known.get(&part.part) {
             part.number = progress.next_number;
-            part.place = place(&part.method, &progress.resume)?;
+            part.place = place(part, &progress.resume)?;
             part.counted = counted(&progress.resume);
+        }
+        // The service requires an end of every part that has begun.
+        if is_abandoned && part.is_natural() {
+            part.place = ScanPosition::Abandoned;
         }
     }
     parts.retain(|part| !known.get(&part.part).is_some_and(|progress| progress.done));
     Ok(RemainingScan::Parts(parts))
 }
 
-fn place(method: &Method, resume: &Document) -> Result<ScanPosition, SourceError> {
+fn is_abandoned(progress: &[PartProgress]) -> bool {
+    progress.iter().any(|part| part.resume.contains_key("abandoned"))
+}
+
+/// The stored parts of a collection that count as progress: not those that are read again.
+pub fn counting(progress: &[PartProgress]) -> impl Iterator<Item = &PartProgress> {
+    let abandoned = progress.first().filter(|_| is_abandoned(progress));
+    let first = abandoned
+        .and_then(|any| method(&any.resume).ok())
+        .map_or(0, |method| method.parts().0);
+    progress.iter().filter(move |part| part.part >= first)
+}
+
+/// The server for which stretches were planned, above all unfinished ones.
+pub fn member(progress: &[PartProgress]) -> Option<String> {
+    let planned = progress.iter().filter_map(|part| match method(&part.resume) {
+        Ok(Method::Stretches(plan)) if part.part < plan.count() => Some((part.done, plan.member)),
+        _ => None,
+    });
+    planned.min().map(|(_, member)| member)
+}
+
+fn method(resume: &Document) -> Result<Method, SourceError> {
+    Ok(match (resume.get("stretches"), resume.get_array("bounds")) {
+        (Some(plan), _) => Method::Stretches(Stretches::decoded(&read(plan)?).ok_or_else(unreadable)?),
+        (None, Ok(bounds)) => Method::Ranges(bounds.iter().map(read).collect::<Result<_, _>>()?),
+        (None, Err(_)) => Method::Natural,
+    })
+}
+
+fn place(part: &Part, resume: &Document) -> Result<ScanPosition, SourceError> {
     let value = |name| resume.get(name).map(read).transpose();
-    Ok(match method {
-        Method::Ranges(_) => ScanPosition::Range(value("after")?),
-        Method::Natural => ScanPosition::Natural(value("token")?.and_then(|token| {
+    Ok(match part.is_natural() {
+        false => ScanPosition::Range(value("after")?),
+        true => ScanPosition::Natural(value("token")?.and_then(|token| {
             let process = resume.get_str("process").ok()?.to_owned();
             Some(ResumeToken { token, process })
         })),
@@ -205,7 +332,11 @@ fn read(value: &Bson) -> Result<RawDocumentBuf, SourceError> {
     let bytes = value.as_str().and_then(|text| hex::decode(text).ok());
     bytes
         .and_then(|bytes| RawDocumentBuf::from_bytes(bytes).ok())
-        .ok_or_else(|| SourceError::Answer("the scan position stored with a slice cannot be read".to_owned()))
+        .ok_or_else(unreadable)
+}
+
+fn unreadable() -> SourceError {
+    SourceError::Answer("the scan position stored with a slice cannot be read".to_owned())
 }
 
 /// The value may return as int32 or int64, since JSON does not keep the width of a number.
@@ -242,134 +373,4 @@ pub fn boundaries(sample: &[RawDocumentBuf], parts: u32) -> Vec<RawDocumentBuf> 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use bson::{RawBson, rawdoc};
-
-    fn id(value: impl Into<RawBson>) -> RawDocumentBuf {
-        let value: RawBson = value.into();
-        rawdoc! { "_id": value }
-    }
-
-    fn token() -> ResumeToken {
-        ResumeToken {
-            token: rawdoc! { "$recordId": 70_i64 },
-            process: "a process".to_owned(),
-        }
-    }
-
-    const C: CollectionUuid = CollectionUuid([7; 16]);
-
-    fn progress(part: u32, next_number: u32, resume: Document, done: bool) -> PartProgress {
-        PartProgress {
-            collection: C,
-            part,
-            next_number,
-            resume,
-            done,
-        }
-    }
-
-    #[test]
-    fn a_collection_without_stored_slices_is_planned_again() {
-        assert_eq!(left(C, &[]).unwrap(), RemainingScan::Everything);
-    }
-
-    #[test]
-    fn a_part_continues_exactly_where_its_last_stored_slice_says() {
-        let natural = fresh(C, Method::Natural).remove(0);
-        let place = ScanPosition::Natural(Some(token()));
-        let counted = DocumentCount {
-            documents: 9,
-            bytes: 900,
-        };
-        let resume = natural.resume(&place, counted);
-        let RemainingScan::Parts(parts) = left(C, &[progress(0, 3, resume, false)]).unwrap() else {
-            panic!()
-        };
-        assert_eq!(
-            parts,
-            [Part {
-                number: 3,
-                place,
-                counted,
-                ..natural
-            }]
-        );
-    }
-
-    #[test]
-    fn a_place_survives_the_way_through_json() {
-        let part = fresh(C, Method::Natural).remove(0);
-        let place = ScanPosition::Natural(Some(token()));
-        let counted = DocumentCount {
-            documents: 9,
-            bytes: 1 << 40,
-        };
-        let stored = progress(0, 1, part.resume(&place, counted), false);
-        let back: PartProgress = serde_json::from_str(&serde_json::to_string(&stored).unwrap()).unwrap();
-        let RemainingScan::Parts(parts) = left(C, &[back]).unwrap() else {
-            panic!()
-        };
-        assert_eq!((&parts[0].place, parts[0].counted), (&place, counted));
-    }
-
-    #[test]
-    fn a_token_that_does_not_say_which_process_gave_it_is_no_place() {
-        let mut resume =
-            fresh(C, Method::Natural)[0].resume(&ScanPosition::Natural(Some(token())), DocumentCount::default());
-        resume.remove("process");
-        let RemainingScan::Parts(parts) = left(C, &[progress(0, 3, resume, false)]).unwrap() else {
-            panic!()
-        };
-        assert_eq!((parts[0].number, &parts[0].place), (3, &ScanPosition::Natural(None)));
-    }
-
-    #[test]
-    fn the_boundaries_of_all_parts_are_known_from_any_one_stored_slice() {
-        let planned = fresh(C, Method::Ranges(vec![id(10), id("m")]));
-        let stored = planned[1].resume(&ScanPosition::Range(Some(id(12_i64))), DocumentCount::default());
-        let RemainingScan::Parts(parts) = left(C, &[progress(1, 1, stored.clone(), false)]).unwrap() else {
-            panic!()
-        };
-        assert_eq!(parts.len(), 3);
-        assert_eq!(parts[0], planned[0]);
-        assert_eq!(parts[1].place, ScanPosition::Range(Some(id(12_i64))));
-        assert_eq!(parts[2].bounds(), (Some(&id("m")), None));
-
-        let RemainingScan::Parts(parts) = left(C, &[progress(1, 2, stored, true)]).unwrap() else {
-            panic!()
-        };
-        assert_eq!(parts.iter().map(|part| part.part).collect::<Vec<_>>(), [0, 2]);
-    }
-
-    #[test]
-    fn a_plan_is_named_by_its_boundaries() {
-        let ranges = |bounds: &[i32]| Method::Ranges(bounds.iter().map(|at| id(*at)).collect()).name();
-        assert_eq!(ranges(&[1, 2]), ranges(&[1, 2]));
-        let names = [ranges(&[1, 2]), ranges(&[1, 3]), ranges(&[1]), Method::Natural.name()];
-        let different: std::collections::BTreeSet<_> = names.iter().collect();
-        assert_eq!(different.len(), names.len());
-    }
-
-    #[test]
-    fn ranges_touch_each_other_and_are_open_at_both_ends() {
-        let parts = fresh(C, Method::Ranges(vec![id(1), id(2)]));
-        let bounds: Vec<_> = parts.iter().map(Part::bounds).collect();
-        assert_eq!(bounds[0], (None, Some(&id(1))));
-        assert_eq!(bounds[1], (Some(&id(1)), Some(&id(2))));
-        assert_eq!(bounds[2], (Some(&id(2)), None));
-        assert_eq!(fresh(C, Method::Natural)[0].bounds(), (None, None));
-    }
-
-    #[test]
-    fn large_collections_get_more_parts_up_to_the_limit() {
-        assert_eq!(parts_wanted(100, 100, 16), 1);
-        assert_eq!(parts_wanted(101, 100, 16), 3);
-        assert_eq!(parts_wanted(u64::MAX, 100, 16), 16);
-        let sample: Vec<RawDocumentBuf> = (0..100).map(id).collect();
-        assert_eq!(boundaries(&sample, 4), [id(25), id(50), id(75)]);
-        assert_eq!(boundaries(&[], 4), Vec::<RawDocumentBuf>::new());
-        assert_eq!(boundaries(&[id(1)], 4), [id(1)], "equal boundaries are one");
-    }
-}
+mod tests;

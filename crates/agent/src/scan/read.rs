@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::node::ScanNode;
 use super::part::{Job, Outcome};
-use super::plan::{DocumentCount, Method, ResumeToken, ScanPosition};
+use super::plan::{DocumentCount, ResumeToken, ScanPosition};
 use super::{listing, stalls};
 use crate::context::{StreamContext, StreamError};
 use crate::source::member::numbers;
@@ -90,6 +90,9 @@ async fn attempts(
             Ok(node) => match reader.read(ctx, nodes, &node).await {
                 Ok(()) => {
                     reader.finish().await;
+                    if reader.place == ScanPosition::Abandoned && reader.job.part.place != reader.place {
+                        return Ok(Outcome::Abandoned);
+                    }
                     return Ok(Outcome::Complete);
                 }
                 Err(error) => (Some(node), error),
@@ -151,8 +154,12 @@ async fn recover(
                 return Ok(Some(Outcome::Dropped));
             }
         }
+        // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
+        ErrorAction::StartOver if reader.job.part.stretches().is_some() && reader.place == reader.start() => {
+            reader.abandon("the document before one of its parts was deleted");
+        }
         ErrorAction::StartOver => reader.start_over(ctx),
-        ErrorAction::OtherShape => reader.has_limit = !reader.has_limit,
+        ErrorAction::OtherShape => reader.has_other_shape = !reader.has_other_shape,
         ErrorAction::Refused if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) => {
             reader.finish().await;
             return Ok(Some(Outcome::Complete));
@@ -202,8 +209,8 @@ struct Reader {
     place: ScanPosition,
     /// Whether the server is taken to know `$_startAt`.
     has_start_at: bool,
-    /// Whether the command has a limit that it never reaches. That makes it another shape than a client's scan of everything.
-    has_limit: bool,
+    /// Whether the command has a limit that it never reaches, or lacks that of a stretch. Query settings tell these shapes apart.
+    has_other_shape: bool,
     /// What was read since the beginning of the part.
     counted: DocumentCount,
     /// The most documents that `counted` ever had.
@@ -223,7 +230,7 @@ impl Reader {
         Reader {
             place,
             has_start_at: false,
-            has_limit: false,
+            has_other_shape: false,
             has_lost_server: false,
             fresh_starts: 0,
             has_advanced: false,
@@ -237,6 +244,18 @@ impl Reader {
 
     async fn read(&mut self, ctx: &StreamContext, nodes: &ScanNode, node: &Member) -> Result<(), SourceError> {
         let process = self.process(node).await?;
+        if self.is_at_end() {
+            return Ok(());
+        }
+        if self
+            .job
+            .part
+            .stretches()
+            .is_some_and(|plan| process.as_ref() != Some(&plan.process))
+        {
+            self.abandon("its server changed or was restarted");
+            return Ok(());
+        }
         if let ScanPosition::Natural(Some(token)) = &self.place
             && process.as_ref() != Some(&token.process)
         {
@@ -248,7 +267,7 @@ impl Reader {
             if self.has_lost_server && self.fresh_starts < FRESH_STARTS {
                 (self.furthest, self.fresh_starts) = (0, self.fresh_starts + 1);
             }
-        } else if matches!(self.place, ScanPosition::Natural(None) | ScanPosition::Range(None)) {
+        } else if self.place == self.start() {
             self.start_over(ctx);
         }
         let mut batches = node
@@ -258,7 +277,7 @@ impl Reader {
         if self.process(node).await? != process {
             return Err(SourceError::Lost(format!("{} was restarted", node.address())));
         }
-        loop {
+        while !self.is_at_end() {
             let asked = Instant::now();
             let Some(batch) = batches.next().await? else {
                 return Ok(());
@@ -272,6 +291,21 @@ impl Reader {
             }
             nodes.pause(took, bytes).await;
         }
+        Ok(())
+    }
+
+    fn start(&self) -> ScanPosition {
+        self.job.part.method.start(self.job.part.part)
+    }
+
+    /// Whether a stretch has nothing left to read. Its cursor may go on into the next one.
+    fn is_at_end(&self) -> bool {
+        self.place == ScanPosition::Abandoned || self.job.part.records_left(&self.place) == Some(0)
+    }
+
+    fn abandon(&mut self, why: &str) {
+        tracing::warn!(collection = %self.job.name, "reading the collection again, through its index of _id: {why}");
+        self.place = ScanPosition::Abandoned;
     }
 
     fn place_of_stall(&self) -> stalls::Place {
@@ -280,7 +314,7 @@ impl Reader {
 
     /// The id of the server process, if resume tokens are used.
     async fn process(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        match self.job.tokens && self.job.part.method == Method::Natural {
+        match self.job.tokens && self.job.part.is_natural() {
             true => Ok(node.hello().await?.process),
             false => Ok(None),
         }
@@ -292,11 +326,13 @@ impl Reader {
             "readConcern": { "level": "majority" },
             "batchSize": (BATCH_BYTES / self.job.document_bytes.max(1)).max(BATCH_MIN_DOCUMENTS) as i32,
         };
-        if self.has_limit {
-            command.append(cstr!("limit"), i64::MAX / 2);
+        // A limit ends the cursor with its stretch, unless documents of that were deleted.
+        let limit = self.job.part.records_left(&self.place);
+        if limit.is_some() != self.has_other_shape {
+            command.append(cstr!("limit"), limit.unwrap_or(i64::MAX / 2));
         }
-        match (&self.job.part.method, &self.place) {
-            (Method::Ranges(_), place) => {
+        match (self.job.part.is_natural(), &self.place) {
+            (false, place) => {
                 command.append(cstr!("hint"), rawdoc! { "_id": 1 });
                 let (below, above) = self.job.part.bounds();
                 let from = match place {
@@ -310,7 +346,7 @@ impl Reader {
                     command.append(cstr!("max"), above.clone());
                 }
             }
-            (Method::Natural, place) => {
+            (true, place) => {
                 command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
                 if self.job.tokens {
                     command.append(cstr!("$_requestResumeToken"), true);
@@ -345,7 +381,7 @@ impl Reader {
 
     /// Moves the position after a piece; only when scanning by `_id`.
     fn advance_past(&mut self, piece: &Piece) {
-        if let Method::Ranges(_) = &self.job.part.method
+        if !self.job.part.is_natural()
             && let Some(Ok(document)) = piece.documents().next_back().map(RawDocument::from_bytes)
             && let Ok(Some(id)) = document.get("_id")
         {
@@ -368,10 +404,7 @@ impl Reader {
             state.given_up.documents += given_up.documents;
             state.given_up.bytes += given_up.bytes;
         });
-        self.place = match self.job.part.method {
-            Method::Natural => ScanPosition::Natural(None),
-            Method::Ranges(_) => ScanPosition::Range(None),
-        };
+        self.place = self.start();
     }
 
     async fn send(&mut self, piece: Piece, last: bool) {

@@ -159,6 +159,7 @@ impl Model {
             incarnation: Incarnation(1),
             server_version: "6.0.5".to_owned(),
             sends_leaves: true,
+            sends_stretches: true,
             status: Status::default(),
             rate: Arc::new(SharedRate::new(None)),
             settings: Arc::new(settings),

@@ -106,6 +106,13 @@ impl Source {
         Ok((self.reaching(mark, avoided).await?.0, mark))
     }
 
+    /// The member with this address, if it is a secondary that answers and reaches a position.
+    pub async fn if_level(&self, address: &str, at: Ts) -> Option<Member> {
+        let node = (!self.is_direct()).then(|| self.member(address))?;
+        let hello = tokio::time::timeout(ANSWERS_WITHIN, node.hello()).await.ok()?.ok()?;
+        (hello.secondary && !hello.lacks_indexes && node.reach_unless_stalled(at).await.is_ok()).then_some(node)
+    }
+
     /// A server to read from, once it has reached a position, and its newest entry. If a secondary stands still or is `avoided`,
     /// another one is taken, and at last the primary.
     pub async fn reaching(&self, at: Ts, avoided: Option<&str>) -> Result<(Member, Optime), SourceError> {

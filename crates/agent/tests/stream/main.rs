@@ -15,4 +15,5 @@ mod limits;
 mod members;
 mod mongod;
 mod receiver;
+mod stretches;
 mod trouble;

@@ -259,7 +259,7 @@ impl Kept {
             incarnation: self.incarnation,
             sync,
             tail: self.tip.clone(),
-            level: 2,
+            level: 3,
             filter: None,
         })
     }
