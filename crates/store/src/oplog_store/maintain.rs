@@ -7,6 +7,7 @@
 //! `put_new` under the next number: of two maintainers one wins, and the other has changed nothing that counts.
 
 use bytes::Bytes;
+use futures::stream::{self, StreamExt};
 use headwater_model::{Optime, limits};
 
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
@@ -158,8 +159,10 @@ impl OplogStore {
         keys_of: Option<KeysOf>,
     ) -> Result<(SegmentRef, Bytes), StoreError> {
         let mut builder = SegmentBuilder::new(manifest.floor().clone(), keys_of);
-        for previous in run {
-            let opened = self.open_slice(previous).await?;
+        let slices = stream::iter(run).map(|previous| async move { (previous, self.open_slice(previous).await) });
+        let mut slices = slices.buffered(limits::OPLOG_READS_AT_ONCE);
+        while let Some((previous, opened)) = slices.next().await {
+            let opened = opened?;
             if previous != builder.end.after || opened.header.previous_slice != builder.end.slice {
                 return Err(self.broken(builder.end.after, "its successor follows another slice"));
             }

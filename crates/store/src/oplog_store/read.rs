@@ -19,7 +19,8 @@ use crate::objects::StoreError;
 
 /// Compressed bytes that are read ahead; at least one slice is.
 const AHEAD_BYTES: u64 = 16 * limits::MIB as u64;
-const AHEAD_REQUESTS: usize = 8;
+/// The requests that run at once: few at first, since a reader may want a single slice, and one more with each answer.
+const AHEAD_REQUESTS: Range<usize> = 8..limits::OPLOG_READS_AT_ONCE;
 /// Adjacent slices of a segment are read with one request. The first ones have this size, since a reader may want a single
 /// slice; it doubles with each answer, up to a size whose transfer takes longer than a bucket's latency.
 const RUN_BYTES: Range<u64> = 256 * 1024..4 * limits::MIB as u64;
@@ -115,6 +116,8 @@ pub struct OplogReader {
     arrived: Run,
     /// The most bytes of the next request; see [`RUN_BYTES`].
     run_bytes: u64,
+    /// The most requests in `ahead`; see [`AHEAD_REQUESTS`].
+    requests: usize,
     /// The end of the last slice in `ahead`.
     started: Optime,
     skips: Skips,
@@ -134,6 +137,7 @@ impl OplogStore {
             sizes: VecDeque::new(),
             arrived: Run::new(),
             run_bytes: RUN_BYTES.start,
+            requests: AHEAD_REQUESTS.start,
             started: after,
             skips: Skips::default(),
         }
@@ -209,7 +213,7 @@ impl OplogStore {
     }
 
     /// What to read for the entries after `after`: one slice, or the remaining slices of a segment.
-    pub(super) async fn plan(&self, after: Optime) -> Result<Vec<Step>, StoreError> {
+    pub(super) async fn plan(&self, after: Optime, skips: &Skips) -> Result<Vec<Step>, StoreError> {
         let (start, tip, place, is_in_gap) = self.read_index(|index| {
             let is_in_gap = index.end_of_gap(after).is_some();
             (
@@ -233,7 +237,10 @@ impl OplogStore {
             }]),
             Some(SliceLocation::Segment(segment)) => {
                 let key = self.segment_key(&segment);
-                let parts = self.segment_parts(&segment).await?;
+                let parts = match skips.needed_between(after, segment.end.after) {
+                    [] => self.segment_parts(&segment).await?,
+                    known => Arc::new(known.to_vec()),
+                };
                 let rest = parts.iter().filter(|part| part.last > after);
                 let step = |part: &Part| Step {
                     previous: part.previous,
@@ -360,6 +367,7 @@ impl OplogReader {
             self.arrived = self.ahead.next().await.unwrap_or_default();
             self.sizes.pop_front();
             self.run_bytes = RUN_BYTES.end.min(2 * self.run_bytes);
+            self.requests = AHEAD_REQUESTS.end.min(self.requests + 1);
         }
         let Some((step, bytes)) = self.arrived.pop_front().transpose()? else {
             return Ok(None);
@@ -381,12 +389,12 @@ impl OplogReader {
 
     /// Starts reads until enough of them are running.
     async fn read_ahead(&mut self) -> Result<(), StoreError> {
-        while self.sizes.len() < AHEAD_REQUESTS && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
+        while self.sizes.len() < self.requests && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
             self.started = self.skips.continues_after(self.started);
             self.planned
                 .drain(..self.planned.partition_point(|step| step.last <= self.started));
             if self.planned.is_empty() {
-                match self.store.plan(self.started).await {
+                match self.store.plan(self.started, &self.skips).await {
                     Ok(steps) => self.planned.extend(steps),
                     // Return the slices before it first; then the same error occurs again.
                     Err(_) if !self.sizes.is_empty() => break,

@@ -14,12 +14,9 @@ use headwater_model::{Optime, Ts, limits};
 use super::OplogStore;
 use super::index::{SegmentRef, SliceLocation};
 use super::key_index::{self, KeyHash, KeysOf};
+use super::segment::Part;
 use super::skips::Skips;
 use crate::objects::StoreError;
-
-/// Objects that are searched at once. A bucket answers each small read after some 30 ms, and six hours are a hundred
-/// segments.
-const AT_ONCE: usize = 16;
 
 /// What a replay of some keys reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +57,8 @@ struct Verdict {
     last: Optime,
     bytes: u64,
     is_needed: bool,
+    /// Where they are, if they are one slice of a segment.
+    part: Option<Part>,
 }
 
 impl OplogStore {
@@ -94,11 +93,12 @@ impl OplogStore {
                         last,
                         bytes,
                         is_needed,
+                        part: None,
                     }])
                 }
             }
         };
-        let mut judged = stream::iter(places).map(judge).buffered(AT_ONCE);
+        let mut judged = stream::iter(places).map(judge).buffered(limits::OPLOG_READS_AT_ONCE);
         let mut selection = Selection::default();
         while let Some(verdicts) = judged.next().await {
             if let Err(bytes) = verdicts {
@@ -108,7 +108,10 @@ impl OplogStore {
             let within = |one: &Verdict| one.last > after && one.previous.ts < until;
             for one in verdicts.into_iter().flatten().filter(within) {
                 match one.is_needed || one.last.ts >= until {
-                    true => selection.bytes += one.bytes,
+                    true => {
+                        selection.bytes += one.bytes;
+                        selection.skips.needed.extend(one.part);
+                    }
                     false => selection.skips.push(one.previous, one.last),
                 }
             }
@@ -126,6 +129,7 @@ impl OplogStore {
                 last,
                 bytes: segment.size,
                 is_needed: false,
+                part: None,
             }]);
         }
         let parts = self.segment_parts(segment).await.ok()?;
@@ -134,6 +138,7 @@ impl OplogStore {
             last: part.last,
             bytes: part.len.into(),
             is_needed: found.contains(&(number as u16)),
+            part: Some(*part),
         });
         Some(verdicts.collect())
     }
@@ -143,15 +148,19 @@ impl OplogStore {
         let directory = self
             .read_of_index(segment, 0..key_index::directory_len(index.pages))
             .await?;
-        let mut found = BTreeSet::new();
-        for hash in hashes {
+        let (directory, len) = (&directory, segment.size.checked_sub(index.offset)?);
+        let search = |hash: KeyHash| async move {
             let page = hash.page(index.pages);
-            let range = key_index::locate(&directory, page, segment.size.checked_sub(index.offset)?)?;
-            found.extend(key_index::search(
-                &self.read_of_index(segment, range).await?,
-                page,
-                *hash,
-            )?);
+            let bytes = self
+                .read_of_index(segment, key_index::locate(directory, page, len)?)
+                .await?;
+            key_index::search(&bytes, page, hash)
+        };
+        // A lookup has two keys: that of its document, and that of the entries that every replay needs.
+        let mut pages = stream::iter(hashes.to_vec()).map(search).buffered(2);
+        let mut found = BTreeSet::new();
+        while let Some(slices) = pages.next().await {
+            found.extend(slices?);
         }
         Some(found)
     }
@@ -170,7 +179,7 @@ impl OplogStore {
         if let Some(hashes) = self.unmerged_keys.lock().slices.get(&previous) {
             return Some(touches(hashes));
         }
-        let step = self.plan(previous).await.ok()?.into_iter().next()?;
+        let step = self.plan(previous, &Skips::default()).await.ok()?.into_iter().next()?;
         let hashes = KeyHash::of_slice(&self.clone().fetch(step).await.ok()?.payload, keys_of);
         let is_touched = touches(&hashes);
         self.unmerged_keys.lock().keep(previous, hashes);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use headwater_model::Optime;
 
 use super::read::Step;
+use super::skips::Skips;
 use super::{OplogStore, keys};
 use crate::objects::StoreError;
 
@@ -132,7 +133,7 @@ impl Walk {
                 if let Some(end) = self.store.end_of_gap(self.position) {
                     (self.position, self.checksum) = (end, None);
                 }
-                match self.store.plan(self.position).await {
+                match self.store.plan(self.position, &Skips::default()).await {
                     Ok(steps) => self.planned.extend(steps),
                     Err(StoreError::Damaged { key, detail }) => return self.broken_place(key, detail),
                     Err(StoreError::NotFound(key)) if missing.as_ref() == Some(&key) => {
