@@ -12,7 +12,7 @@ use crate::output::{bytes, seconds};
 /// The rate is averaged over this time.
 const WINDOW: Duration = Duration::from_secs(15);
 /// How often a line is written where there is no terminal.
-const LINE_EVERY: Duration = Duration::from_secs(10);
+pub const LINE_EVERY: Duration = Duration::from_secs(10);
 
 /// Bytes per second over a moving window.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
-use headwater_head::{Count, Head, HeadError, HeadFault, Image, Keep};
+use headwater_head::{CompactionJob, Count, Head, HeadError, HeadFault, Image, Keep};
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
@@ -304,8 +304,7 @@ async fn apply(head: &mut Head, mut reader: OplogReader, until: Ts) -> Result<()
                 detail,
             };
             let raw = raw.map_err(|e| unreadable(e.to_string()))?;
-            let at = entry::position(raw).map_err(|e| unreadable(e.to_string()))?;
-            if at.ts > until {
+            if slice.header.last.ts > until && entry::position(raw).map_err(|e| unreadable(e.to_string()))?.ts > until {
                 return Ok(());
             }
             head.apply(slice.payload.slice_ref(raw))?;
@@ -356,7 +355,8 @@ pub(crate) async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
     if head.memtable_bytes() >= limits::MEMTABLE_BUDGET_BYTES {
         let blocks = head.blocks();
         flush_memtable(head, &blocks).await?;
-        for job in head.plan_compaction() {
+        // The head is read once, which merges its layers anyway.
+        for job in head.plan_compaction().into_iter().filter(CompactionJob::must_shrink) {
             let done = job.run(blocks.clone()).await?;
             head.finish_compaction(done);
         }

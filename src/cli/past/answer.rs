@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::printable;
 use crate::cli::deployment_name::Named;
+use crate::cli::progress::LINE_EVERY;
 use crate::output::{Format, bytes};
 use crate::restore_point::position_here;
 
@@ -66,6 +67,8 @@ pub struct Answer {
     partial: Vec<u8>,
     /// Shown on a terminal until the first result.
     spinner: ProgressBar,
+    /// The lines of progress so far, which come once a second.
+    ticks: u64,
 }
 
 impl Answer {
@@ -77,6 +80,7 @@ impl Answer {
             lines: VecDeque::new(),
             partial: Vec::new(),
             spinner: ProgressBar::new_spinner(),
+            ticks: 0,
         })
     }
 
@@ -89,7 +93,7 @@ impl Answer {
                 PastLine::To(to) => self.facts.to = Some(to),
                 PastLine::Count(count) => self.facts.count = Some(count),
                 PastLine::Remark(remark) => self.facts.remarks.push(remark),
-                PastLine::Progress(read) => self.spinner.set_message(format!("{} read", bytes(read))),
+                PastLine::Progress(read) => self.show_progress(read),
                 PastLine::Error(refusal) => break Err(refusal.into()),
                 PastLine::End(read) => {
                     self.facts.bytes_read = read;
@@ -102,6 +106,16 @@ impl Answer {
             self.spinner.finish_and_clear();
         }
         result
+    }
+
+    /// Without a terminal, a long wait for the first result gets a line now and then.
+    fn show_progress(&mut self, read: u64) {
+        let message = format!("{} read", bytes(read));
+        self.ticks += 1;
+        if self.spinner.is_hidden() && !self.spinner.is_finished() && self.ticks.is_multiple_of(LINE_EVERY.as_secs()) {
+            eprintln!("searching the backup: {message}");
+        }
+        self.spinner.set_message(message);
     }
 
     async fn line(&mut self) -> Outcome<PastLine> {
