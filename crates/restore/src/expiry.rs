@@ -1,5 +1,7 @@
 //! Finds collections that delete documents by their age. Pure.
 
+use std::sync::Arc;
+
 use bson::{Bson, Document};
 
 use crate::naming::{Chosen, Item, Kind};
@@ -20,7 +22,7 @@ pub fn expiring(chosen: &Chosen) -> Vec<String> {
 pub fn without_expiry(mut chosen: Chosen) -> Chosen {
     for data in chosen.items.iter_mut().filter_map(|item| item.data.as_mut()) {
         data.options.remove(OPTION);
-        for index in &mut data.indexes {
+        for index in Arc::make_mut(&mut data.indexes) {
             index.remove(OPTION);
             if let Ok(original) = index.get_document_mut("originalSpec") {
                 original.remove(OPTION);
@@ -44,7 +46,7 @@ fn expiries(item: &Item) -> impl Iterator<Item = String> {
     });
     // The index of a clustered collection repeats the expiry of the collection: report it once.
     let is_own = |index: &&Document| !index.contains_key("clustered");
-    let indexes = data.into_iter().flat_map(|data| &data.indexes).filter(is_own);
+    let indexes = data.into_iter().flat_map(|data| data.indexes.iter()).filter(is_own);
     let of_indexes = indexes.filter_map(|index| Some(after(index.get(OPTION)?, first_field(index)?)));
     of_collection
         .into_iter()

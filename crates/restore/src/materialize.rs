@@ -7,7 +7,7 @@
 mod detached;
 mod rows;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -280,14 +280,19 @@ pub async fn materialize(
     head.trim_capped(0).await?;
     // A scan refers to the changes in memory until it ends. Flush them first, so that long scans hold little.
     flush_memtable(&mut head, &blocks).await?;
-    let mut collections = Vec::new();
+    let (mut collections, mut known_indexes) = (Vec::new(), BTreeMap::new());
     for collection in head.collections() {
         let count = match is_counted {
             true => head.count(collection.uuid()).await?,
             false => Count::default(),
         };
-        collections.push(described(collection, count)?);
+        let mut one = described(collection, count)?;
+        // Where there are thousands of collections, most have the same indexes.
+        let key = (one.is_clustered(), collection.indexes());
+        one.indexes = Arc::clone(known_indexes.entry(key).or_insert(one.indexes));
+        collections.push(one);
     }
+    drop(known_indexes);
     Ok(PointInTimeData {
         head,
         collections,
@@ -407,7 +412,7 @@ pub(crate) fn described(
     Ok(PointInTimeCollection {
         uuid: collection.uuid(),
         options,
-        indexes,
+        indexes: indexes.into(),
         documents: count.documents,
         bytes: count.bytes,
         is_estimate: !count.is_exact,

@@ -1,5 +1,7 @@
 //! Collections at one instant, as dumps and loads read them.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
@@ -18,8 +20,9 @@ pub struct PointInTimeCollection {
     pub uuid: CollectionUuid,
     /// `options` as listCollections gives them.
     pub options: Document,
-    /// Index specifications as listIndexes gives them, `_id_` or the clustered index included.
-    pub indexes: Vec<Document>,
+    /// Index specifications as listIndexes gives them, `_id_` or the clustered index included. Decoded, each takes
+    /// over a kilobyte, so copies of a collection share them.
+    pub indexes: Arc<Vec<Document>>,
     /// Number of documents; exact unless [`PointInTimeCollection::is_estimate`], and always exact for a capped collection.
     pub documents: u64,
     /// Approximate size in bytes of BSON; exact for a capped collection that is read.

@@ -220,7 +220,7 @@ async fn every_kind_of_collection_comes_back_as_it_was() {
         assert_eq!(was.options, is.options, "options of {name}");
         assert_ne!(was.uuid, is.uuid);
         let by_name = |c: &PointInTimeCollection| {
-            let mut indexes = c.indexes.clone();
+            let mut indexes = c.indexes.to_vec();
             indexes.sort_by_key(|i| i.get_str("name").unwrap().to_owned());
             indexes
         };
@@ -256,7 +256,7 @@ fn collection(name: &str) -> PointInTimeCollection {
         namespace: Namespace::parse(name).unwrap(),
         uuid,
         options: doc! {},
-        indexes,
+        indexes: indexes.into(),
         documents: 0,
         bytes: 0,
         is_estimate: false,

@@ -15,7 +15,12 @@ pub(super) fn collection_of(definition: Definition) -> Result<PointInTimeCollect
         namespace: definition.namespace,
         uuid: definition.uuid,
         options: decoded(&definition.options)?,
-        indexes: definition.indexes.iter().map(decoded).collect::<Result<_, _>>()?,
+        indexes: definition
+            .indexes
+            .iter()
+            .map(decoded)
+            .collect::<Result<Vec<_>, _>>()?
+            .into(),
         documents: 0,
         bytes: 0,
         is_estimate: false,

@@ -3,6 +3,8 @@
 //! The metadata of a dump are extended JSON: text is UTF-8, and some field names denote a type. Tools would misinterpret a
 //! definition with such a name, or refuse the whole dump, so it is left out.
 
+use std::sync::Arc;
+
 use bson::{Bson, Document};
 
 use crate::definitions;
@@ -98,7 +100,7 @@ fn fit_automatic_index(item: &mut Item) -> Option<(String, Option<Document>)> {
         let is_same = |field: &str| index.get(field) == automatic.get(field);
         is_same("name") || ["key", "collation", "partialFilterExpression"].into_iter().all(is_same)
     };
-    let replaced = data.indexes.iter_mut().find(conflicts);
+    let replaced = Arc::make_mut(&mut data.indexes).iter_mut().find(conflicts);
     Some((gives, replaced.map(|other| std::mem::replace(other, automatic.clone()))))
 }
 
@@ -124,8 +126,9 @@ fn leave_out(item: &mut Item) -> Vec<String> {
         data.options.remove(&name);
         left_out.push(format!("{name} of {from}"));
     }
-    data.indexes.iter_mut().for_each(never_expiring);
-    data.indexes.retain(|index| {
+    let indexes = Arc::make_mut(&mut data.indexes);
+    indexes.iter_mut().for_each(never_expiring);
+    indexes.retain(|index| {
         let is_written = !index.values().any(is_beyond_json);
         if !is_written {
             left_out.push(index_of(index, &from));

@@ -25,7 +25,7 @@ pub fn metadata(item: &Item) -> String {
                 .collect();
             (timeseries::seen_options(&buckets.options), indexes)
         }
-        (_, Some(collection)) => (collection.options.clone(), collection.indexes.clone()),
+        (_, Some(collection)) => (collection.options.clone(), collection.indexes.to_vec()),
         (_, None) => (Document::new(), Vec::new()),
     };
     let mut out = String::from("{");
@@ -66,7 +66,7 @@ mod tests {
             namespace: from.clone(),
             uuid: CollectionUuid([0xab; 16]),
             options,
-            indexes,
+            indexes: indexes.into(),
             documents: 0,
             bytes: 0,
             is_estimate: false,

@@ -19,7 +19,7 @@ fn collection(name: &str, options: Document) -> PointInTimeCollection {
         namespace: Namespace::parse(name).unwrap(),
         uuid: CollectionUuid(uuid),
         options,
-        indexes: Vec::new(),
+        indexes: Default::default(),
         documents: 0,
         bytes: 0,
         is_estimate: false,

@@ -112,7 +112,7 @@ pub(crate) fn making(item: &Item, at: &Namespace, features: Features) -> CreateP
     if item.kind == Kind::Collection && data.is_capped() {
         making.bounds = widened(&mut create, data);
     }
-    for index in &data.indexes {
+    for index in data.indexes.iter() {
         let name = index.get_str("name").unwrap_or_default();
         if name == "_id_" {
             if is_of_version_1(index) {

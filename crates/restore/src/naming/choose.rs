@@ -406,7 +406,7 @@ impl Item {
             namespace: name.clone(),
             uuid: CollectionUuid([1; 16]),
             options,
-            indexes,
+            indexes: indexes.into(),
             documents: 0,
             bytes: 0,
             is_estimate: false,

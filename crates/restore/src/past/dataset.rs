@@ -30,7 +30,7 @@ pub struct Dataset {
     pub(super) members: Vec<Arc<PointInTimeData>>,
     collections: BTreeMap<Namespace, Vec<Part>>,
     /// In a cluster, the indexes that any part of a collection has.
-    pub(super) indexes: BTreeMap<Namespace, Vec<Document>>,
+    pub(super) indexes: BTreeMap<Namespace, Arc<Vec<Document>>>,
 }
 
 /// What one replica set holds of a collection.

@@ -66,7 +66,7 @@ impl Resumable for Listing {
                 "ns": name.to_string(),
                 "uuid": Uuid::from_bytes(collection.uuid.0),
                 "options": collection.options,
-                "indexes": dataset.indexes.get(name).unwrap_or(&collection.indexes),
+                "indexes": dataset.indexes.get(name).unwrap_or(&collection.indexes).to_vec(),
                 "count": collection.documents as i64,
                 "size": collection.bytes as i64,
             };

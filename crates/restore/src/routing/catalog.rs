@@ -229,7 +229,7 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
     };
     let own = || parts.iter().map(|part| &part.collection);
     let mut indexes: Vec<Document> = Vec::new();
-    for index in own().flat_map(|one| &one.indexes) {
+    for index in own().flat_map(|one| one.indexes.iter()) {
         if indexes.iter().all(|known| known.get("name") != index.get("name")) {
             indexes.push(index.clone());
         }
@@ -238,7 +238,7 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
         namespace: name.clone(),
         uuid: table.uuid,
         options: own().next().map(|one| one.options.clone()).unwrap_or_default(),
-        indexes,
+        indexes: indexes.into(),
         documents: own().map(|one| one.documents).sum(),
         bytes: own().map(|one| one.bytes).sum(),
         // Each shard may also hold documents that it does not own.

@@ -18,7 +18,7 @@ fn held(held: InMemoryCollections, namespace: &str, uuid: u8, documents: &[Docum
         namespace: Namespace::parse(namespace).unwrap(),
         uuid: CollectionUuid([uuid; 16]),
         options: doc! {},
-        indexes: vec![doc! { "name": "_id_" }],
+        indexes: vec![doc! { "name": "_id_" }].into(),
         documents: 0,
         bytes: 0,
         is_estimate: false,

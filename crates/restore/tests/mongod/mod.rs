@@ -105,7 +105,7 @@ impl Mongod {
             let collection = PointInTimeCollection {
                 uuid: CollectionUuid::from_slice(&uuid.bytes).unwrap(),
                 options,
-                indexes: indexes.iter().map(|i| i.as_document().unwrap().clone()).collect(),
+                indexes: Vec::from_iter(indexes.iter().map(|i| i.as_document().unwrap().clone())).into(),
                 documents: 0,
                 bytes: 0,
                 is_estimate: false,

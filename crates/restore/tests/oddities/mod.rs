@@ -19,7 +19,7 @@ fn raw(document: &Document) -> bytes::Bytes {
 async fn what_the_target_refuses_is_left_out_and_all_else_comes() {
     let mongod = Mongod::start().await;
     let mut places = collection("shop.places");
-    places.indexes.extend([
+    std::sync::Arc::make_mut(&mut places.indexes).extend([
         doc! { "v": 2, "key": { "at": "geoHaystack", "n": 1 }, "name": "hay", "bucketSize": 1 },
         doc! { "v": 2, "key": { "same": 1 }, "name": "same", "unique": true },
         doc! { "v": 2, "key": { "late": 1 }, "name": "late" },
@@ -31,7 +31,7 @@ async fn what_the_target_refuses_is_left_out_and_all_else_comes() {
     checked.options = doc! { "validator": { "$noSuchOperator": 1 }, "validationAction": "error" };
     let mut views = collection("shop.system.views one");
     views.namespace = Namespace::new("shop", "system.views");
-    views.indexes.clear();
+    views.indexes = Default::default();
     let view = |name: &str, stage: &str| {
         raw(&doc! { "_id": format!("shop.{name}"), "viewOn": "places", "pipeline": [{ stage: {} }] })
     };

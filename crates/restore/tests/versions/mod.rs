@@ -32,7 +32,7 @@ fn series(buckets: Vec<Bytes>) -> InMemoryCollections {
     series.options = doc! {
         "clusteredIndex": true, "timeseries": { "timeField": "t", "metaField": "m", "granularity": "seconds" },
     };
-    series.indexes.clear();
+    series.indexes = Default::default();
     InMemoryCollections::default().with(series, buckets)
 }
 
@@ -78,8 +78,7 @@ async fn an_older_target_takes_on_request_what_it_can_store() {
         "validator": validator.clone(), "validationAction": "error", "validationLevel": "constraint",
         "recordIdsReplicated": false,
     };
-    places
-        .indexes
+    std::sync::Arc::make_mut(&mut places.indexes)
         .push(doc! { "v": 2, "key": { "at": "2dsphere" }, "name": "at", "2dsphereIndexVersion": 4 });
     let source = InMemoryCollections::default().with(places, numbered(10));
     let all = chosen(&source, &[], false).await;

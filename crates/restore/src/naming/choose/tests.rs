@@ -10,7 +10,7 @@ fn collection(name: &str, options: Document) -> PointInTimeCollection {
         namespace: Namespace::parse(name).unwrap(),
         uuid: CollectionUuid(uuid),
         options,
-        indexes: Vec::new(),
+        indexes: Default::default(),
         documents: 1,
         bytes: 10,
         is_estimate: false,

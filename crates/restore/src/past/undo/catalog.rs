@@ -288,7 +288,7 @@ impl<'a> Planner<'a> {
                 .first
                 .extend(present.is_none().then(|| Action::Create(old.clone())));
             let present = present.unwrap_or_else(|| PointInTimeCollection {
-                indexes: Vec::new(),
+                indexes: Default::default(),
                 ..old.clone()
             });
             old.indexes.iter().for_each(|index| self.index(&present, index));
@@ -317,7 +317,10 @@ impl<'a> Planner<'a> {
             }
             Some(_) => {}
             None => {
-                let action = Action::Index(PointInTimeCollection { indexes, ..of.clone() });
+                let action = Action::Index(PointInTimeCollection {
+                    indexes: indexes.into(),
+                    ..of.clone()
+                });
                 if !self.plan.last.contains(&action) {
                     self.plan.last.push(action);
                 }
