@@ -33,7 +33,9 @@ pub struct CorpusSpec {
 pub enum Shape {
     /// Six collections of very different documents.
     Company,
-    /// Orders under random UUIDs, 0.8 GB at scale 1.
+    /// Orders under ascending ids, 1.6 GB at scale 1.
+    OneLarge,
+    /// The same under random UUIDs.
     RandomIds,
     /// Texts and pictures of 12 MB each, 1 GB at scale 1.
     HugeDocuments,
@@ -53,11 +55,13 @@ pub struct Made {
 }
 
 /// One kind of document: the collection, how many at scale 1, how one is generated, and the indexes.
-struct Kind {
+pub struct Kind {
     collection: &'static str,
     count: u64,
-    make: fn(u64, &mut StdRng) -> bson::Document,
-    indexes: &'static [&'static str],
+    /// Generates the document of a number.
+    pub make: fn(u64, &mut StdRng) -> bson::Document,
+    /// The fields that have an index each.
+    pub indexes: &'static [&'static str],
 }
 
 const KINDS: [Kind; 6] = [
@@ -99,15 +103,9 @@ const KINDS: [Kind; 6] = [
     },
 ];
 
-/// Writes the generated data into the database [`DATABASE`] of the server at `uri`.
-pub async fn fill(uri: &str, spec: CorpusSpec) -> Result<Made> {
-    fill_as(uri, spec, Shape::Company).await
-}
-
-/// The same for data of another shape.
-pub async fn fill_as(uri: &str, spec: CorpusSpec, shape: Shape) -> Result<Made> {
-    let client = Client::with_uri_str(uri).await?;
-    let scaled = |count: u64| ((count as f64 * spec.scale) as u64).max(1);
+/// The name of each collection, and the number and kind of its documents.
+pub fn collections(scale: f64, shape: Shape) -> Vec<(String, u64, Kind)> {
+    let scaled = |count: u64| ((count as f64 * scale) as u64).max(1);
     let whole = |kind: Kind| (kind.collection.to_owned(), scaled(kind.count), kind);
     let plain = |collection, count, make| Kind {
         collection,
@@ -115,18 +113,24 @@ pub async fn fill_as(uri: &str, spec: CorpusSpec, shape: Shape) -> Result<Made> 
         make,
         indexes: &[],
     };
-    let collections: Vec<(String, u64, Kind)> = match shape {
+    match shape {
         Shape::Company => KINDS.map(whole).into(),
-        Shape::RandomIds => vec![whole(plain("orders", 1_900_000, order_under_uuid))],
+        Shape::OneLarge => vec![whole(plain("orders", 3_800_000, order))],
+        Shape::RandomIds => vec![whole(plain("orders", 3_800_000, order_under_uuid))],
         Shape::HugeDocuments => [plain("books", 40, book), plain("posters", 40, poster)]
             .map(whole)
             .into(),
         Shape::SmallCollections => (0..scaled(10_000))
             .map(|n| (format!("tenant{n}"), 100, plain("", 0, customer)))
             .collect(),
-    };
+    }
+}
+
+/// Inserts the data of [`Shape::Company`] into the database [`DATABASE`] of the server at `uri`.
+pub async fn fill(uri: &str, spec: CorpusSpec) -> Result<Made> {
+    let client = Client::with_uri_str(uri).await?;
     let mut made = Made::default();
-    for (number, (name, count, kind)) in (0..).zip(collections) {
+    for (number, (name, count, kind)) in (0..).zip(collections(spec.scale, Shape::Company)) {
         // Each collection has its own random numbers, so that a change to one does not affect the others.
         let rng = StdRng::seed_from_u64(spec.seed.wrapping_add(number));
         made.bytes += fill_one(&client, &name, &kind, count, rng).await?;
@@ -201,7 +205,8 @@ fn moment(rng: &mut StdRng) -> DateTime {
     DateTime::from_millis(rng.gen_range(1_700_000_000_000..1_790_000_000_000))
 }
 
-fn object_id(number: u64, rng: &mut StdRng) -> ObjectId {
+/// The ObjectId of the document of a number.
+pub fn object_id(number: u64, rng: &mut StdRng) -> ObjectId {
     // Like an ObjectId of a server: an ascending time, followed by random bytes.
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&(1_700_000_000 + (number / 50) as u32).to_be_bytes());
@@ -209,7 +214,8 @@ fn object_id(number: u64, rng: &mut StdRng) -> ObjectId {
     ObjectId::from_bytes(bytes)
 }
 
-fn customer(number: u64, rng: &mut StdRng) -> bson::Document {
+/// The customer of a number, which is also the `_id`.
+pub fn customer(number: u64, rng: &mut StdRng) -> bson::Document {
     doc! {
         "_id": number as i64,
         "name": { "first": term(rng), "last": term(rng) },

@@ -339,18 +339,23 @@ impl Headwater {
 
     /// Sends a request, with the key in a file if one is given. Returns status and body.
     pub async fn request(&self, route: &str, key: Option<&Path>, body: Option<&Value>) -> Result<(u16, Vec<u8>)> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        self.send(route, key, "application/json", body.as_bytes()).await
+    }
+
+    /// The same with a body of any type.
+    pub async fn send(&self, route: &str, key: Option<&Path>, kind: &str, body: &[u8]) -> Result<(u16, Vec<u8>)> {
         let service = self.service();
         let address = service.strip_prefix("http://").context("no address")?;
-        let body = body.map(Value::to_string).unwrap_or_default();
         let key = key.map(std::fs::read_to_string).transpose()?;
         let key = key.map_or_else(String::new, |key| format!("authorization: Bearer {}\r\n", key.trim()));
         // With HTTP 1.0, the answer is not divided into chunks.
         let request = format!(
-            "{route} HTTP/1.0\r\nhost: {address}\r\n{key}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            "{route} HTTP/1.0\r\nhost: {address}\r\n{key}content-type: {kind}\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(request.as_bytes()).await?;
+        stream.write_all(&[request.as_bytes(), body].concat()).await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
         let end = answer

@@ -25,6 +25,7 @@ pub mod corpus;
 pub mod daemon_logs;
 pub mod damage;
 pub mod definitions;
+pub mod distant_bucket;
 pub mod divergence;
 pub mod environment;
 pub mod filler_data;

@@ -10,10 +10,23 @@ use crate::ReplicaSet;
 
 /// The seconds that a process has spent in user and kernel mode.
 pub fn processor_seconds(process: impl std::fmt::Display) -> Result<f64> {
+    seconds_in_stat(process, 14)
+}
+
+/// The same for all children of this process that have ended.
+pub fn children_seconds() -> Result<f64> {
+    seconds_in_stat("self", 16)
+}
+
+/// The sum of a field of proc_pid_stat(5) and the next, which count hundredths of a second.
+fn seconds_in_stat(process: impl std::fmt::Display, field: usize) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, after_name) = stat.rsplit_once(')').context("no name of the process")?;
-    // Fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
-    let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
+    let ticks = after_name
+        .split_whitespace()
+        .skip(field - 3)
+        .take(2)
+        .map(str::parse::<f64>);
     Ok(ticks.sum::<Result<f64, _>>()? / 100.0)
 }
 

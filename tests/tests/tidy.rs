@@ -62,7 +62,9 @@ const CRATES: [(&str, &[&str]); 26] = [
     ("testkit", &["model", "xtask"]),
     (
         "tests",
-        &["host", "model", "oplog", "query", "store", "testkit", "xtask"],
+        &[
+            "block", "dbpath", "host", "model", "oplog", "protocol", "query", "store", "testkit", "xtask",
+        ],
     ),
     ("xtask", &[]),
 ];

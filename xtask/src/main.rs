@@ -88,7 +88,8 @@ enum Chore {
     },
     /// Measures the main path on a generated data set, then as `past-cost` does, and prints tables.
     Bench {
-        /// Only these parts. `sync` is the initial sync; the four after it repeat that with a slow source and with other data.
+        /// Only these parts. `sync` is the initial sync; the five after it repeat that with a slow source and with other data.
+        /// Those from `distant` on run only if they are named.
         #[arg(long, value_delimiter = ',', value_parser = BENCH_PARTS)]
         only: Vec<String>,
         /// Size of the data set; 1 is about 3 GB.
@@ -115,6 +116,9 @@ enum Chore {
         /// How much data the source holds, in gigabytes that do not compress.
         #[arg(long, value_delimiter = ',', default_value = "0.01,3")]
         gigabytes: Vec<f64>,
+        /// Stores the backup in MinIO behind 30 ms of latency.
+        #[arg(long)]
+        distant: bool,
         /// Measures the build that tests use: slower, but already compiled.
         #[arg(long)]
         dev: bool,
@@ -269,7 +273,15 @@ fn main() -> Result<()> {
         Chore::Demo => demo::run(),
         Chore::Bench { scale, only, dev } => bench(scale, &only, dev),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),
-        Chore::Failover { runs, gigabytes, dev } => measured_for("failover", runs, &gigabytes, dev),
+        Chore::Failover {
+            runs,
+            gigabytes,
+            distant,
+            dev,
+        } => {
+            let what = std::iter::once(distant.to_string()).chain(gigabytes.iter().map(f64::to_string));
+            measured_for("failover", runs, &Vec::from_iter(what), dev)
+        }
         Chore::ManyDeployments {
             deployments,
             seconds,
@@ -335,9 +347,10 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("debug", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 9] = [
+const BENCH_PARTS: [&str; 16] = [
     "sync",
     "limited",
+    "large",
     "uuids",
     "huge",
     "small",
@@ -345,6 +358,12 @@ const BENCH_PARTS: [&str; 9] = [
     "catch-up",
     "restore",
     "dbpath",
+    "distant",
+    "requests",
+    "oplog",
+    "size",
+    "tenants",
+    "collections",
 ];
 
 fn bench(scale: f64, only: &[String], dev: bool) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use headwater_model::Ts;
+use headwater_tests::distant_bucket::{DistantBucket, LATENCY};
 use headwater_tests::{
     ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, filler_data, verification,
 };
@@ -20,6 +21,7 @@ async fn main() -> Result<()> {
         .next()
         .map_or(Ok(20), |text| text.parse())
         .context("a number of runs")?;
+    let is_distant = arguments.next().map_or(Ok(false), |text| text.parse())?;
     let sizes: Vec<f64> = arguments.map(|text| text.parse()).collect::<Result<_, _>>()?;
     println!(
         "| data | runs | kill → another head caught up: p50 | max | p50 if it was the leader \
@@ -27,7 +29,7 @@ async fn main() -> Result<()> {
     );
     println!("|---|---|---|---|---|---|---|---|");
     for gigabytes in if sizes.is_empty() { vec![0.01, 3.0] } else { sizes } {
-        measure(runs, gigabytes).await?;
+        measure(runs, gigabytes, is_distant).await?;
     }
     Ok(())
 }
@@ -37,13 +39,17 @@ fn now() -> Instant {
     Instant::now()
 }
 
-async fn measure(runs: usize, gigabytes: f64) -> Result<()> {
+async fn measure(runs: usize, gigabytes: f64, is_distant: bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env
         .replica_set(ReplicaSetSpec::single().not_replayable().oplog_mib(4096))
         .await?;
     filler_data::fill(source.client(), (gigabytes * 1e9) as u64 / DOCUMENT as u64, DOCUMENT).await?;
-    let mut trio = ThreeDaemons::start(env.headwater()?, 3).await?;
+    let (mut headwater, mut bucket) = (env.headwater()?, None);
+    if is_distant {
+        headwater = headwater.with_store(&bucket.insert(DistantBucket::start(LATENCY).await?).uri());
+    }
+    let mut trio = ThreeDaemons::start(headwater, 3).await?;
     trio.commands()
         .json(&["deployment", "add", "bench", "--uri", &source.uri()])
         .await?;

@@ -19,7 +19,11 @@ const ROUNDS: usize = 3;
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
-    let peer = mongorestore(env, source).await?;
+    let peer = {
+        let folder = tempfile::tempdir_in(env.path())?;
+        let target = taking_writes(folder.path()).await?;
+        mongorestore(env, source, &target.uri()).await?
+    };
     row(
         "mongorestore of four collections with four workers each, indexes included",
         format!("{peer:.1} s"),
@@ -64,7 +68,8 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
     Ok(())
 }
 
-async fn taking_writes(folder: &Path) -> Result<Mongod> {
+/// Starts a standalone server on the directory `data` in `folder`, and writes to it.
+pub async fn taking_writes(folder: &Path) -> Result<Mongod> {
     let spec = MongodSpec {
         cache_mib: CACHE_MIB,
         ..MongodSpec::default()
@@ -80,17 +85,24 @@ async fn taking_writes(folder: &Path) -> Result<Mongod> {
 }
 
 /// Returns the seconds of the restore. Its exit code 0 says that it has written all indexes.
-async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f64> {
+pub async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f64> {
     let daemon = headwater.daemon()?.id();
     let (served, began) = (usage::processor_seconds(daemon)?, now());
-    let mut command = tokio::process::Command::from(headwater.command(["restore", "bench", "--at", at, "--to-dbpath"]));
+    let mut command = tokio::process::Command::from(headwater.command([
+        "restore",
+        "bench",
+        "--at",
+        at,
+        "--skip-space-check",
+        "--to-dbpath",
+    ]));
     let mut child = command.arg(data).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     let (id, mut memory, mut used) = (child.id().context("the restore has ended")?, 0, 0.0);
     while tokio::time::timeout(Duration::from_millis(50), child.wait())
         .await
         .is_err()
     {
-        memory = usage::memory_kib(id, "VmHWM").unwrap_or(memory);
+        memory = usage::memory_kib(id, "VmHWM").map_or(memory, |kib| kib >> 10);
         used = usage::processor_seconds(id).unwrap_or(used);
     }
     let (seconds, ended) = (began.elapsed().as_secs_f64(), child.wait_with_output().await?);
@@ -106,14 +118,14 @@ async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f64> 
     row(
         "restore to a data directory",
         format!(
-            "{seconds:.1} s, {size:.2} GB; processor time: {used:.1} s of the command, {served:.1} s of the daemon; memory: {memory} kB"
+            "{seconds:.1} s, {size:.2} GB; processor time: {used:.1} s of the command, {served:.1} s of the daemon; memory: {memory} MiB"
         ),
     );
     Ok(seconds)
 }
 
 /// Returns the seconds of a restore from an uncompressed dump into a running server.
-async fn mongorestore(env: &TestEnvironment, source: &ReplicaSet) -> Result<f64> {
+pub async fn mongorestore(env: &TestEnvironment, source: &ReplicaSet, target: &str) -> Result<f64> {
     let folder = tempfile::tempdir_in(env.path())?;
     let dump = folder.path().join("dump").display().to_string();
     let tool = |name: &str| xtask::tools::program(name).map(std::process::Command::new);
@@ -123,12 +135,12 @@ async fn mongorestore(env: &TestEnvironment, source: &ReplicaSet) -> Result<f64>
     )
     .await?;
     output_of(std::process::Command::new("sync"), &["-f", &dump]).await?;
-    let (target, began) = (taking_writes(folder.path()).await?, now());
+    let began = now();
     output_of(
         tool("mongorestore")?,
         &[
             "--uri",
-            &target.uri(),
+            target,
             "-j",
             "4",
             "--numInsertionWorkersPerCollection",

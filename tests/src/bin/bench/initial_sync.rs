@@ -1,4 +1,4 @@
-//! An initial sync against a plain dump of the same data, and against mongodump.
+//! An initial sync against `mongodump | zstd` of the same data.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::process::Command;
@@ -8,22 +8,24 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_model::Ts;
 use headwater_oplog::raw::split_document;
+use headwater_tests::opened::output_of;
 use headwater_tests::{Headwater, Process, ReplicaSet, TestEnvironment, corpus, usage};
-use serde_json::Value;
-use tokio::sync::mpsc;
 
-use crate::plain_dump;
-use crate::report::{gb, memory, now, row, ts, until_status};
+use crate::report::{gb, memory, now, row, spread, timed, until_restorable};
 
 /// Dump and sync alternate so often, because the speed of a virtual machine changes by a fifth from one minute to the next.
 const ROUNDS: usize = 3;
 
-/// What a plain dump or an initial sync takes.
-struct Cost {
-    seconds: f64,
-    processor_seconds: f64,
-    bytes: u64,
-}
+/// What is compared, with its unit and the aim for its ratio.
+const FIGURES: [(&str, &str, f64); 4] = [
+    ("time until the first restorable point", "s", 1.0),
+    ("processor time of daemon and agent", "s", 1.0),
+    ("processor time of the source", "s", 1.1),
+    ("greatest size of the store", "GB", 1.0),
+];
+
+/// The [`FIGURES`] of a dump or of an initial sync.
+type Cost = [f64; FIGURES.len()];
 
 /// Measures, and returns daemon and agent with the complete backup `bench`.
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {
@@ -36,30 +38,30 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
         .run_command(doc! { "fsync": 1 })
         .await?;
     let content = content_of_source(source).await?;
-    let mut ratios = Vec::new();
-    let (headwater, first, dump) = loop {
-        row("**round**", (ratios.len() + 1).to_string());
-        let dump = baseline(env, source).await?;
+    let mut rounds = Vec::new();
+    let (mut headwater, first) = loop {
+        let dump = mongodump(env, source).await?;
         let mut headwater = env.headwater()?;
-        let (first, cost) = sync(&mut headwater, source, &dump).await?;
-        memory(&mut headwater, "peak of the sync")?;
-        ratios.push((
-            cost.seconds / dump.seconds,
-            cost.processor_seconds / dump.processor_seconds,
-        ));
-        if ratios.len() == ROUNDS {
-            break (headwater, first, dump);
+        let (first, cost) = sync(&mut headwater, source).await?;
+        rounds.push((cost, dump));
+        if rounds.len() == ROUNDS {
+            break (headwater, first);
         }
         let folder = headwater.folder().to_owned();
         drop(headwater);
         std::fs::remove_dir_all(folder)?;
     };
-    let (times, processor_times) = ratios.into_iter().unzip();
-    median("**time** until the first restorable point", times);
-    median("**processor time** of daemon and agent", processor_times);
-    mongodump(env, source, &dump).await?;
+    for (n, (what, unit, aim)) in FIGURES.into_iter().enumerate() {
+        let own = spread(rounds.iter().map(|(own, _)| own[n]).collect(), unit);
+        let ratio = spread(
+            rounds.iter().map(|(own, dump)| own[n] / dump[n]).collect(),
+            "× mongodump",
+        );
+        row(what, format!("{own} = {ratio}; aim: {aim:.1} ×"));
+    }
+    memory(&mut headwater, "peak of the sync")?;
     ensure!(
-        content_of_restore(&headwater, first, &dump).await? == content,
+        content_of_restore(&headwater, first).await? == content,
         "the restore differs from the source"
     );
     row(
@@ -82,119 +84,55 @@ pub async fn measure_limited(env: &TestEnvironment, source: &ReplicaSet) -> Resu
     measured.and(server.resume())
 }
 
-async fn baseline(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
-    let database = source.client().database(corpus::DATABASE);
-    let began = now();
-    plain_dump::scan(&database, None).await?;
-    let scan = began.elapsed().as_secs_f64();
-    row("bare scan of the source by four cursors", format!("{scan:.1} s"));
-    let (began, used, served) = (now(), usage::processor_seconds("self")?, usage::server_seconds(source)?);
-    let bytes = plain_dump::dump(&database, env.path()).await?;
-    let (seconds, processor_seconds) = (began.elapsed().as_secs_f64(), usage::processor_seconds("self")? - used);
-    row(
-        "plain dump",
-        format!(
-            "{seconds:.1} s = {:.2} × the scan, {processor_seconds:.1} s of processor time and {:.1} s at the source, {:.3} GB",
-            seconds / scan,
-            usage::server_seconds(source)? - served,
-            gb(bytes)
-        ),
-    );
-    Ok(Cost {
-        seconds,
-        processor_seconds,
-        bytes,
-    })
-}
-
-/// The peer, if this machine has `zstd`.
-async fn mongodump(env: &TestEnvironment, source: &ReplicaSet, dump: &Cost) -> Result<()> {
-    let what = "mongodump of four collections at once, through `zstd -1 -T2`";
+async fn mongodump(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
     let script =
         r#"set -o pipefail; "$3" --quiet --uri "$0" --db "$1" -j 4 --archive | zstd -1 -T2 >"$2" && sync "$2""#;
-    let tool = std::process::Command::new(xtask::tools::program("mongodump")?);
-    let (file, began) = (tempfile::NamedTempFile::new_in(env.path())?, now());
-    let mut command = tokio::process::Command::new("bash");
-    let ended = command
-        .args(["-c", script, &source.uri(), corpus::DATABASE])
-        .arg(file.path())
-        .arg(tool.get_program())
-        .output()
-        .await?;
-    match ended.status.success() {
-        true => against(what, began.elapsed().as_secs_f64(), "s", dump.seconds),
-        false => row(
-            what,
-            format!("not run: {}", String::from_utf8_lossy(&ended.stderr).replace('\n', " ")),
-        ),
-    }
-    Ok(())
+    let (tool, file) = (
+        xtask::tools::program("mongodump")?,
+        tempfile::NamedTempFile::new_in(env.path())?,
+    );
+    let (began, used, served) = (now(), usage::children_seconds()?, usage::server_seconds(source)?);
+    let arguments = [
+        "-c",
+        script,
+        &source.uri(),
+        corpus::DATABASE,
+        &file.path().to_string_lossy(),
+        &tool.to_string_lossy(),
+    ];
+    output_of(Command::new("bash"), &arguments)
+        .await
+        .context("the benchmark needs zstd on the PATH")?;
+    Ok([
+        began.elapsed().as_secs_f64(),
+        usage::children_seconds()? - used,
+        usage::server_seconds(source)? - served,
+        gb(file.path().metadata()?.len()),
+    ])
 }
 
-/// Returns the first restorable instant, and what it took to reach it.
-async fn sync(headwater: &mut Headwater, source: &ReplicaSet, dump: &Cost) -> Result<(Ts, Cost)> {
+/// Starts daemon and agent, and adds the deployment `bench`. Returns the first restorable point, and what it took to reach it.
+pub async fn sync(headwater: &mut Headwater, source: &ReplicaSet) -> Result<(Ts, Cost)> {
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     // Agents run before a deployment is added, and wait for orders.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     let (store, mut peak) = (headwater.node_folder().join("store"), 0);
     let (served, began) = (usage::server_seconds(source)?, now());
-    let elapsed = |what: &str| against(what, began.elapsed().as_secs_f64(), "s", dump.seconds);
-    let sync = async {
-        headwater
-            .json(&["deployment", "add", "bench", "--uri", &source.uri()])
-            .await?;
-        until_status(headwater, |set| phase_past(set, "starting")).await?;
-        elapsed("initial sync, until the transfer begins");
-        until_status(headwater, |set| phase_past(set, "transferring")).await?;
-        elapsed("initial sync, until the transfer ends");
-        until_status(headwater, |set| ts(&set["restorable"]["from"])).await
-    };
+    headwater
+        .json(&["deployment", "add", "bench", "--uri", &source.uri()])
+        .await?;
     let first = tokio::select! {
-        first = sync => first?,
+        first = until_restorable(headwater) => first?,
         never = usage::watch_peak(&store, &mut peak) => match never {},
     };
-    let seconds = began.elapsed().as_secs_f64();
-    elapsed("initial sync, until the first restorable point");
-    let daemon = usage::processor_seconds(headwater.daemon()?.id())?;
-    let agent = usage::processor_seconds(headwater.agent()?.id())?;
-    for (of, seconds) in [("the daemon", daemon), ("the agent", agent), ("both", daemon + agent)] {
-        against(&format!("processor time of {of}"), seconds, "s", dump.processor_seconds);
-    }
-    row(
-        "processor time of the source",
-        format!("{:.1} s", usage::server_seconds(source)? - served),
-    );
-    let stored = usage::stored_bytes(&store);
-    let cost = Cost {
-        seconds,
-        processor_seconds: daemon + agent,
-        bytes: peak.max(stored),
-    };
-    against("greatest size of the store", gb(cost.bytes), "GB", gb(dump.bytes));
-    against("size of the store afterwards", gb(stored), "GB", gb(dump.bytes));
+    let cost = [
+        began.elapsed().as_secs_f64(),
+        usage::processor_seconds(headwater.daemon()?.id())? + usage::processor_seconds(headwater.agent()?.id())?,
+        usage::server_seconds(source)? - served,
+        gb(peak.max(usage::stored_bytes(&store))),
+    ];
     Ok((first, cost))
-}
-
-fn median(what: &str, mut ratios: Vec<f64>) {
-    let median = usage::median(&mut ratios);
-    let (least, most) = (ratios[0], ratios[ratios.len() - 1]);
-    row(
-        what,
-        format!("median {median:.2} × the plain dump, from {least:.2} to {most:.2}"),
-    );
-}
-
-fn phase_past(set: &Value, phase: &str) -> Option<()> {
-    let now = set["phase"].as_str()?;
-    (now != "starting" && now != phase).then_some(())
-}
-
-fn against(what: &str, measured: f64, unit: &str, of_dump: f64) {
-    row(
-        what,
-        format!("{measured:.2} {unit} = {:.2} × the plain dump", measured / of_dump),
-    );
 }
 
 /// The sum of the hashes of documents, which does not depend on their order.
@@ -209,31 +147,21 @@ fn content(mut documents: &[u8]) -> Result<u128> {
 }
 
 async fn content_of_source(source: &ReplicaSet) -> Result<u128> {
-    let (sender, mut pieces) = mpsc::channel::<Vec<u8>>(1);
-    let summing = async {
-        let mut sum = 0;
-        while let Some(piece) = pieces.recv().await {
-            sum += content(&piece)?;
+    let (database, mut sum) = (source.client().database(corpus::DATABASE), 0);
+    for name in database.list_collection_names().await? {
+        let mut cursor = database.collection::<bson::Document>(&name).find(doc! {}).await?;
+        while cursor.advance().await? {
+            sum += content(cursor.current().as_bytes())?;
         }
-        Ok(sum)
-    };
-    let database = source.client().database(corpus::DATABASE);
-    Ok(tokio::try_join!(plain_dump::scan(&database, Some(sender)), summing)?.1)
+    }
+    Ok(sum)
 }
 
-async fn content_of_restore(headwater: &Headwater, at: Ts, dump: &Cost) -> Result<u128> {
+async fn content_of_restore(headwater: &Headwater, at: Ts) -> Result<u128> {
     let folder = tempfile::tempdir_in(headwater.folder())?;
-    let (to, at, began) = (folder.path().join("dump"), at.to_string(), now());
-    let done = headwater
-        .run(["restore", "bench", "--at", &at, "--to-dir", &to.to_string_lossy()])
-        .await?;
-    ensure!(done.code == 0, "the restore failed:\n{}", done.stderr);
-    against(
-        "restore to a directory",
-        began.elapsed().as_secs_f64(),
-        "s",
-        dump.seconds,
-    );
+    let to = folder.path().join("dump");
+    let (_, seconds) = timed(headwater, &format!("restore bench --at {at} --to-dir {}", to.display())).await?;
+    row("restore to a dump directory", format!("{seconds:.1} s"));
     let mut sum = 0;
     for file in std::fs::read_dir(to.join(corpus::DATABASE))? {
         let file = file?.path();

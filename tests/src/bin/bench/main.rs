@@ -3,15 +3,19 @@
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
 mod data_directory;
+mod distant;
+mod generated_agent;
+mod growth;
 mod initial_sync;
-mod plain_dump;
+mod long_oplog;
 mod report;
+mod written_source;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, RawDocumentBuf, doc};
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use headwater_model::Ts;
 use headwater_tests::corpus::{self, CorpusSpec, Shape};
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, Scope, TestEnvironment, contents, usage};
@@ -19,7 +23,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
-use crate::report::{gb, memory, now, row, ts, until_status};
+use crate::report::{memory, now, row, title, ts, until_status};
 
 /// The cache of a realistic server; tests use smaller ones.
 const CACHE_MIB: u32 = 2048;
@@ -39,38 +43,46 @@ async fn main() -> Result<()> {
         main_path(scale, wanted).await?;
     }
     for (part, shape) in [
+        ("large", Shape::OneLarge),
         ("uuids", Shape::RandomIds),
         ("huge", Shape::HugeDocuments),
         ("small", Shape::SmallCollections),
     ] {
         if wanted(part) {
             let env = TestEnvironment::new().await?;
-            initial_sync::measure(&env, &filled(&env, shape, scale).await?).await?;
+            initial_sync::measure(&env, &written_source::start(&env, shape, scale).await?).await?;
+        }
+    }
+    // These take long, and run only on request.
+    for part in &only {
+        match part.as_str() {
+            "distant" => distant::measure(scale).await?,
+            "requests" => distant::requests(scale).await?,
+            "oplog" => long_oplog::measure(scale).await?,
+            "size" => growth::of_source(Shape::Company, scale).await?,
+            "tenants" => growth::of_source(Shape::SmallCollections, scale).await?,
+            "collections" => growth::of_collections(scale).await?,
+            _ => {}
         }
     }
     Ok(())
 }
 
 /// A server with generated data.
-async fn filled(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
-    let mut spec = ReplicaSetSpec::single()
+async fn filled(env: &TestEnvironment, scale: f64) -> Result<ReplicaSet> {
+    let spec = ReplicaSetSpec::single()
         .not_replayable()
         .oplog_mib(4096)
         .cache_mib(CACHE_MIB);
-    if shape == Shape::SmallCollections {
-        // The server would exceed the limit of open files: it closes them only after a checkpoint.
-        spec.mongod.arguments.extend(["--syncdelay", "5"].map(str::to_owned));
-    }
     let source = env.replica_set(spec).await?;
-    let made = corpus::fill_as(&source.uri(), CorpusSpec { seed: 1, scale }, shape).await?;
-    let (collections, documents, gb) = (made.collections, made.documents, gb(made.bytes));
-    println!("\n| {shape:?} | {collections} collections, {documents} documents, {gb:.2} GB of BSON |\n|---|---|");
+    let made = corpus::fill(&source.uri(), CorpusSpec { seed: 1, scale }).await?;
+    title("Company", made.collections, made.documents, made.bytes);
     Ok(source)
 }
 
 async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = filled(&env, Shape::Company, scale).await?;
+    let source = filled(&env, scale).await?;
     if wanted("limited") {
         row("**source**", "limited to a quarter of the time".to_owned());
         initial_sync::measure_limited(&env, &source).await?;
@@ -91,7 +103,6 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         catch_up(&source, &mut headwater, scale).await?;
     }
     if wanted("restore") {
-        plain_copy(&env, &source).await?;
         restore(&env, &source, &mut headwater).await?;
     }
     memory(&mut headwater, "peak of the run")
@@ -100,12 +111,7 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
 /// Daemon and agent with the complete backup `bench`, for a run that does not measure the initial sync.
 async fn protected(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {
     let mut headwater = env.headwater()?;
-    headwater.start_daemon().await?;
-    headwater.start_agent().await?;
-    headwater
-        .json(&["deployment", "add", "bench", "--uri", &source.uri()])
-        .await?;
-    until_status(&headwater, |set| ts(&set["restorable"]["from"])).await?;
+    initial_sync::sync(&mut headwater, source).await?;
     Ok(headwater)
 }
 
@@ -206,50 +212,6 @@ async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) ->
     Ok(())
 }
 
-/// The baseline for restores: the driver reads the source and inserts, four collections at a time, and then creates the
-/// indexes.
-async fn plain_copy(env: &TestEnvironment, source: &ReplicaSet) -> Result<()> {
-    let target = env
-        .replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB))
-        .await?;
-    let began = now();
-    let database = source.client().database(corpus::DATABASE);
-    let copies = database.list_collection_names().await?.into_iter().map(|name| {
-        let from = database.collection::<RawDocumentBuf>(&name);
-        let into = target
-            .client()
-            .database(corpus::DATABASE)
-            .collection::<RawDocumentBuf>(&name);
-        async move {
-            let mut found = from.find(doc! {}).batch_size(1000).await?;
-            let mut batch = Vec::new();
-            while let Some(document) = found.try_next().await? {
-                batch.push(document);
-                if batch.len() == 1000 {
-                    into.insert_many(batch.drain(..)).await?;
-                }
-            }
-            if !batch.is_empty() {
-                into.insert_many(batch).await?;
-            }
-            let indexes: Vec<_> = from.list_indexes().await?.try_collect().await?;
-            into.create_indexes(indexes).await?;
-            anyhow::Ok(())
-        }
-    });
-    futures::stream::iter(copies)
-        .buffer_unordered(4)
-        .try_collect::<Vec<()>>()
-        .await?;
-    let took = began.elapsed().as_secs_f64();
-    let bytes = data_bytes(&target).await?;
-    row(
-        "plain copy by the driver, four collections at once, indexes at the end",
-        format!("{took:.1} s, {:.0} MB/s", bytes as f64 / 1e6 / took),
-    );
-    Ok(())
-}
-
 async fn user_databases(source: &ReplicaSet) -> Result<Vec<String>> {
     let names = source.client().list_database_names().await?;
     Ok(names
@@ -317,7 +279,7 @@ async fn change(source: &ReplicaSet, percent: u32, random: &mut StdRng) -> Resul
 /// Measures the time from the answer of a majority write until the command line shows its entry as restorable.
 async fn lag(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
     let mut waits = Vec::new();
-    for _ in 0..40 {
+    for _ in 0..100 {
         let ts = source.mark("lag").await?;
         let began = now();
         loop {
@@ -341,9 +303,9 @@ async fn lag(source: &ReplicaSet, headwater: &Headwater) -> Result<()> {
 async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
-    let target = env
-        .replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB))
-        .await?;
+    let new_target = || env.replica_set(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB));
+    let peer = data_directory::mongorestore(env, source, &new_target().await?.uri()).await?;
+    let target = new_target().await?;
     let daemon = headwater.daemon()?.id();
     let (used, served) = (usage::processor_seconds(daemon)?, usage::server_seconds(&target)?);
     let began = now();
@@ -368,8 +330,9 @@ async fn restore(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Hea
     row(
         "restore to a server, indexes included",
         format!(
-            "{:.1} s, {:.0} MB/s; processor time: {served:.1} s of the target, {used:.1} s of the daemon",
+            "{:.1} s = {:.2} × mongorestore, {:.0} MB/s; processor time: {served:.1} s of the target, {used:.1} s of the daemon",
             took.as_secs_f64(),
+            took.as_secs_f64() / peer,
             bytes as f64 / 1e6 / took.as_secs_f64()
         ),
     );
