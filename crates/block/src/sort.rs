@@ -84,6 +84,13 @@ struct Held {
     left: Range<usize>,
 }
 
+impl Held {
+    /// The key after so many quarters of those that are left.
+    fn quartile(&self, quarters: usize) -> Option<&[u8]> {
+        Some(self.piece.key(self.left.clone().nth(quarters * self.left.len() / 4)?))
+    }
+}
+
 /// The pieces of a scan that wait for their turn, oldest first.
 #[derive(Default)]
 pub struct Window {
@@ -167,9 +174,10 @@ impl Window {
             .as_ref()
             .and_then(|held| Some(held.piece.key(held.left.clone().last()?)));
         // With random keys only a few documents would stay, and each of them would soon end another short run.
-        let is_random = self.held.back().is_some_and(|Held { piece, left }| {
-            !left.is_empty() && Some(piece.key(left.start.midpoint(left.end))) <= greatest
-        });
+        let is_random = oldest
+            .as_ref()
+            .zip(self.held.back())
+            .is_some_and(|(oldest, newest)| (newest.quartile(1)..newest.quartile(3)).contains(&oldest.quartile(2)));
         let sorted = self.take(|key| is_random || Some(key) <= greatest);
         self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
         sorted

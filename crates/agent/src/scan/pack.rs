@@ -175,6 +175,17 @@ mod tests {
     }
 
     #[test]
+    fn random_ids_give_runs_as_long_as_the_window() {
+        let ids: Vec<i32> = (0..10_000).map(|n| n * 7919 % 10_007).collect();
+        let sent = Vec::from_iter(
+            packed(&ids, 100, 500_000, 1_000_000)
+                .into_iter()
+                .flat_map(|(some, _)| some),
+        );
+        assert_eq!(sent.chunk_by(|one, next| one < next).count(), 10);
+    }
+
+    #[test]
     fn disorder_within_the_window_is_sorted_out_and_the_position_keeps_up() {
         let ids: Vec<i32> = (0..4096).map(|n| n ^ 127).collect();
         let mut sent = Vec::new();
