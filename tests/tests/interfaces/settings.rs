@@ -21,7 +21,7 @@ const KINDS: [(&str, &str); 16] = [
     ("a time", "36h"),
     ("a size", "64MiB"),
     ("on or off", "on"),
-    ("a short time", "100ms"),
+    ("a short time", "200ms"),
     ("a percentage", "50%"),
     ("a list of copies", "[{name: vault, uri: s3://vault/prod}]"),
 ];
