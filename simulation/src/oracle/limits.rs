@@ -5,8 +5,8 @@
 use headwater_cluster::{RaftFigures, RestoreState, State};
 use headwater_model::limits;
 
-/// The largest size of the changes from one slice, in memory.
-const SLICE_BYTES: usize = 512 << 10;
+/// The largest size of the changes from one slice, in memory. After an outage, one has over 400 KB even compressed.
+const SLICE_BYTES: usize = limits::MIB;
 
 /// A limit that was exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
