@@ -191,6 +191,8 @@ impl World {
                 tokio::time::sleep(Duration::from_millis(pause)).await;
                 workload::step(&mut set::lock(&source), &mut rng, draw);
             }
+            // The last step comes after the end of the faults, and may have prepared a transaction.
+            workload::finish(&mut set::lock(&source));
         });
     }
 
