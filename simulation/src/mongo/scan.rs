@@ -62,7 +62,7 @@ impl Scan {
                 Ok(token) => token.get_i64("$recordId").unwrap_or(0),
                 Err(_) => 0,
             };
-            if command.contains_key("limit") {
+            if after > 0 && command.contains_key("limit") {
                 trace::mark("source: a stretch of record ids scanned");
             }
             if after > 0 {
