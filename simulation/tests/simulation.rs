@@ -22,6 +22,8 @@ const SWARM: Options = Options {
 
 /// The seeds that every change must pass.
 const EVERY_CHANGE: std::ops::Range<u64> = 0..200;
+/// Further seeds with bit rot, for marks that about one seed in a hundred reaches.
+const RARE_DAMAGE: [u64; 2] = [239, 311];
 
 /// Maps the items on all cores; the results have no order.
 fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
@@ -62,7 +64,7 @@ fn none_failed(outcomes: &[Outcome]) {
 
 #[test]
 fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
-    let mut outcomes = all(EVERY_CHANGE, SWARM);
+    let mut outcomes = all(EVERY_CHANGE.chain(RARE_DAMAGE), SWARM);
     let drill = Some(Drill::HalfBegun);
     outcomes.extend(all(0..2, Options { drill, ..SWARM }));
     none_failed(&outcomes);
