@@ -174,10 +174,9 @@ impl Window {
             .as_ref()
             .and_then(|held| Some(held.piece.key(held.left.clone().last()?)));
         // With random keys only a few documents would stay, and each of them would soon end another short run.
-        let is_random = oldest
-            .as_ref()
-            .zip(self.held.back())
-            .is_some_and(|(oldest, newest)| (newest.quartile(1)..newest.quartile(3)).contains(&oldest.quartile(2)));
+        let is_random = oldest.as_ref().zip(self.held.back()).is_some_and(|(oldest, newest)| {
+            (newest.quartile(1)..newest.quartile(3)).contains(&oldest.quartile(2)) && newest.quartile(3) <= greatest
+        });
         let sorted = self.take(|key| is_random || Some(key) <= greatest);
         self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
         sorted
