@@ -83,9 +83,11 @@ mod tests {
     #[test]
     fn as_many_as_may_be_are_within_and_one_more_is_beyond() {
         assert_eq!(state(&State::default()), Ok(()));
-        let metrics = "# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{replica_set=\"rs0\"} 600000\n";
-        assert_eq!(memory(metrics, 50_000), Ok(()));
-        assert_eq!(memory(metrics, 30_000).map_err(|beyond| beyond.count), Err(600_000));
+        let most = 100_000 + SLICE_BYTES;
+        let metrics =
+            format!("# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{{replica_set=\"rs0\"}} {most}\n");
+        assert_eq!(memory(&metrics, 50_000), Ok(()));
+        assert_eq!(memory(&metrics, 49_999).map_err(|beyond| beyond.count), Err(most));
         assert_eq!(within("nodes", 3, 3), Ok(()));
         assert!(within("nodes", 4, 3).is_err());
         let waiting = |waiting| {
