@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Number of instants that are restored before the check, and again after it.
 const SAMPLES: u32 = 4;
 
-fn every_byte(name: DeploymentName, set: Option<String>) -> UserRequest {
+pub(crate) fn every_byte(name: DeploymentName, set: Option<String>) -> UserRequest {
     let data = CheckRequest {
         source: false,
         data: true,

@@ -69,6 +69,9 @@ struct Flags {
     /// The agents die between the begin of the oplog and that of the initial sync
     #[arg(long, group = "story")]
     half_begun: bool,
+    /// An old snapshot and old oplog are damaged
+    #[arg(long, group = "story")]
+    old_damage: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -117,6 +120,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),
+        (flags.old_damage, Drill::OldDamage),
         (flags.uploads, Drill::Uploads),
     ];
     Arguments {
@@ -151,6 +155,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
+        Some(Drill::OldDamage) => " --old-damage",
         Some(Drill::Uploads) => " --uploads",
         None => "",
     };

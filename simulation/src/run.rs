@@ -50,6 +50,8 @@ pub enum Drill {
     Uploads,
     /// See [`store_drill::begin_by_half`].
     HalfBegun,
+    /// See [`store_drill::rot_the_past`].
+    OldDamage,
     /// See [`trash::drill`].
     Trash,
     /// See [`copy`].
@@ -154,7 +156,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
     match options.drill {
         Some(Drill::Ransom) => drill::adapt(&mut draw),
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
-        Some(Drill::Store | Drill::Uploads | Drill::HalfBegun) => store_drill::adapt(&mut draw),
+        Some(Drill::Store | Drill::Uploads | Drill::HalfBegun | Drill::OldDamage) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
@@ -171,6 +173,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Store) => store_drill::drill(&world).await,
         Some(Drill::Uploads) => store_drill::fail_slowly(&world).await,
         Some(Drill::HalfBegun) => store_drill::begin_by_half(&world).await,
+        Some(Drill::OldDamage) => store_drill::rot_the_past(&world).await,
         Some(Drill::Trash) => trash::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,

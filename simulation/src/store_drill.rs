@@ -1,10 +1,12 @@
 //! The store drill: while users write, the store hangs, fails an fsync, and loses a block of the head. Each must show in the
 //! status, and the backup must become whole again without an initial sync.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use headwater_head::tree::{Cursor, Position};
 use headwater_head::{Head, Image};
 use headwater_host::Host;
@@ -55,7 +57,7 @@ pub(crate) async fn protect(world: &Rc<World>) -> Result<(), Violation> {
 /// Runs the drill.
 pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     protect(world).await?;
-    let (id, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
+    let (id, _) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
     let store = world.parts.oracle.store();
 
     store.set_hanging(true);
@@ -85,6 +87,12 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     lose_a_block(world, &id, &mut rng).await?;
     bit_rot::restart(world, &mut rng).await?;
     heal(world, &id).await?;
+    restore_the_end(world, incarnation).await
+}
+
+/// Ends the writes, and restores the last of them. The incarnation must still be this one.
+async fn restore_the_end(world: &Rc<World>, incarnation: Option<u64>) -> Result<(), Violation> {
+    let (id, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
     world.heal();
     let end = newest(&source);
     if let Some(stuck) = run::converge_despite(world, Some("damaged")).await {
@@ -97,6 +105,43 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     restored
         .map(drop)
         .ok_or_else(|| failed(format!("{end} was not restored")))
+}
+
+/// Another drill: an old snapshot and old oplog are damaged, which the head does not need. Each check must report that, and the
+/// backup must go on.
+pub async fn rot_the_past(world: &Rc<World>) -> Result<(), Violation> {
+    protect(world).await?;
+    let (id, _) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
+    let (store, incarnation) = (world.parts.oracle.store(), incarnation(world).await);
+    let snapshot = async || {
+        user_actions::snapshot(world, 0).await;
+        sleep(SHOWS_WITHIN).await;
+    };
+    snapshot().await;
+    let (_, images) = images(world, &id).await?;
+    sleep(SHOWS_WITHIN).await;
+    let before = store.bare().contents();
+    snapshot().await;
+    for catalog in BTreeSet::from_iter(images.into_iter().filter_map(|image| Some(image.catalog?.id))) {
+        lose(world, catalog).await?;
+    }
+    let is_old_segment = |key: &String| key.contains("/segment/") && before.contains_key(key);
+    let old = store
+        .bare()
+        .contents()
+        .into_iter()
+        .rfind(|(key, _)| is_old_segment(key));
+    let (key, segment) = old.ok_or_else(|| failed("there is no old segment"))?;
+    flip(world, &key, segment.len() / 4, segment).await?;
+    bit_rot::restart(world, &mut world.parts.rng("store drill")).await?;
+    for _ in 0..2 {
+        let check = bit_rot::ended(world, bit_rot::every_byte(id.deployment().clone(), None), None).await?;
+        if check.state != CheckState::Damaged {
+            return Err(failed(format!("the damage was not reported: {check:?}")));
+        }
+    }
+    snapshot().await;
+    restore_the_end(world, incarnation).await
 }
 
 /// Another drill: no upload of a pack succeeds, and each fails only after minutes. The backup is not protected meanwhile.
@@ -170,22 +215,27 @@ async fn incarnation(world: &World) -> Option<u64> {
     )
 }
 
-/// Flips a bit in every copy of one block of the newest image.
-async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Result<(), Violation> {
-    let store = world.parts.oracle.store();
-    let contents = store.bare().contents();
-    let name = contents.keys().rfind(|key| key.contains("/images/"));
-    let name = name
-        .and_then(|key| key.rsplit('/').next())
-        .ok_or_else(|| failed("there is no image"))?;
+/// The stored images, from the oldest on.
+async fn images(world: &World, id: &ReplicaSetId) -> Result<(Repository, Vec<Image>), Violation> {
     let incarnation = incarnation(world).await.ok_or_else(|| failed("there is no status"))?;
+    let store = world.parts.oracle.store();
     let repository = Repository::open_to_read(Arc::new(store.bare()), &Host::real().map_err(failed)?, id);
-    let manifest = repository
-        .images(headwater_model::Incarnation(incarnation))
-        .get(name)
-        .await
-        .map_err(failed)?;
-    let image = Image::decode(&manifest).map_err(failed)?;
+    let (contents, mut images) = (store.bare().contents(), Vec::new());
+    let keys = contents.keys().filter(|key| key.contains("/images/"));
+    for name in keys.filter_map(|key| key.rsplit('/').next()) {
+        let manifest = repository
+            .images(headwater_model::Incarnation(incarnation))
+            .get(name)
+            .await;
+        images.push(Image::decode(&manifest.map_err(failed)?).map_err(failed)?);
+    }
+    Ok((repository, images))
+}
+
+/// Loses one block of the newest image.
+async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Result<(), Violation> {
+    let (repository, mut images) = images(world, id).await?;
+    let image = images.pop().ok_or_else(|| failed("there is no image"))?;
     let head = Head::open(repository.blocks().clone(), image).await.map_err(failed)?;
     let mut blocks: Vec<BlockId> = Vec::new();
     for layer in head
@@ -203,25 +253,29 @@ async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Res
         }
     }
     let lost = blocks.choose(rng).ok_or_else(|| failed("the image has no block"))?;
+    lose(world, *lost).await
+}
+
+/// Flips a bit in every copy of a block.
+async fn lose(world: &World, lost: BlockId) -> Result<(), Violation> {
     trace::line(&format!("block {lost} is lost"));
-    for (key, pack) in store
-        .bare()
-        .contents()
-        .into_iter()
-        .filter(|(key, _)| key.ends_with(".pack"))
-    {
-        let Ok(PackIndex::Index(entries)) = read_end(pack.len() as u64, &pack) else {
-            continue;
-        };
-        if let Some(entry) = entries.iter().find(|entry| entry.id == *lost) {
-            let mut rotten = pack.to_vec();
-            rotten[(entry.offset + entry.stored / 2) as usize] ^= 0x10;
-            store.record_rotten(pack);
-            store.bare().put(&key, rotten.into()).await.map_err(failed)?;
+    let contents = world.parts.oracle.store().bare().contents();
+    for (key, pack) in contents.into_iter().filter(|(key, _)| key.ends_with(".pack")) {
+        if let Ok(PackIndex::Index(entries)) = read_end(pack.len() as u64, &pack)
+            && let Some(entry) = entries.iter().find(|entry| entry.id == lost)
+        {
+            flip(world, &key, (entry.offset + entry.stored / 2) as usize, pack).await?;
         }
     }
-    world.rotten.set(true);
     Ok(())
+}
+
+async fn flip(world: &World, key: &str, at: usize, object: Bytes) -> Result<(), Violation> {
+    let (store, mut rotten) = (world.parts.oracle.store(), object.to_vec());
+    rotten[at] ^= 0x10;
+    store.record_rotten(object);
+    world.rotten.set(true);
+    store.bare().put(key, rotten.into()).await.map_err(failed)
 }
 
 /// Verifies all data, and compares with the source until nothing is left open.

@@ -22,8 +22,6 @@ const SWARM: Options = Options {
 
 /// The seeds that every change must pass.
 const EVERY_CHANGE: std::ops::Range<u64> = 0..200;
-/// Further seeds with bit rot, for marks that about one seed in a hundred reaches.
-const RARE_DAMAGE: [u64; 2] = [239, 311];
 
 /// Maps the items on all cores; the results have no order.
 fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
@@ -64,9 +62,10 @@ fn none_failed(outcomes: &[Outcome]) {
 
 #[test]
 fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
-    let mut outcomes = all(EVERY_CHANGE.chain(RARE_DAMAGE), SWARM);
-    let drill = Some(Drill::HalfBegun);
-    outcomes.extend(all(0..2, Options { drill, ..SWARM }));
+    let mut outcomes = all(EVERY_CHANGE, SWARM);
+    for drill in [Drill::HalfBegun, Drill::OldDamage].map(Some) {
+        outcomes.extend(all(0..2, Options { drill, ..SWARM }));
+    }
     none_failed(&outcomes);
     let mut marks: BTreeMap<&str, u64> = BTreeMap::new();
     for outcome in &outcomes {
