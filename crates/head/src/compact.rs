@@ -139,15 +139,18 @@ impl CompactionJob {
         blocks: &Arc<dyn Blocks>,
         missing: &mut Vec<MissingDocument>,
     ) -> Result<Option<Vec<Layer>>, HeadError> {
-        let full = self.is_forced || self.is_cheap(blocks).await?;
-        let mut after = None;
-        if !full && self.must_shrink() && self.changes_are_small() {
-            after = self.merged_changes(blocks).await?;
+        if let Some(expected) = self.survey(blocks, self.budget()).await? {
+            return self.merged(blocks, 0, expected, missing).await.map(Some);
         }
-        if full || (self.must_shrink() && after.is_none()) {
-            after = Some(self.merged(blocks, 0, missing).await?);
+        if !self.must_shrink() {
+            return Ok(None);
         }
-        Ok(after)
+        if self.changes_are_small()
+            && let Some(after) = self.merged_changes(blocks).await?
+        {
+            return Ok(Some(after));
+        }
+        self.merged(blocks, 0, Expected::Some, missing).await.map(Some)
     }
 
     /// Whether the stack has so many layers that they are merged at any cost.
@@ -164,23 +167,31 @@ impl CompactionJob {
         self.layers[0].plain && self.bytes_of_change() < self.layers[0].root.bytes / limits::COMPACT_CHEAP_FACTOR
     }
 
-    /// The survey: whether the changes touch few enough leaves of the bottom layer.
-    async fn is_cheap(&self, blocks: &Arc<dyn Blocks>) -> Result<bool, HeadError> {
-        let budget = limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64;
-        let [bottom, upper @ ..] = &self.layers[..] else {
-            return Ok(true);
-        };
-        if !bottom.plain || bottom.root.bytes <= budget {
-            return Ok(true);
+    /// The bytes of the bottom layer that the changes are worth rewriting.
+    fn budget(&self) -> u64 {
+        match self.is_forced {
+            true => u64::MAX,
+            false => limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64,
         }
-        let changes = merge(blocks, upper, Expected::Some);
-        Ok(touched::survey(blocks, &bottom.root, changes, budget).await?.bytes <= budget)
+    }
+
+    /// The leaves of the bottom layer that the changes touch; `None` if they have more than `budget` bytes.
+    async fn survey(&self, blocks: &Arc<dyn Blocks>, budget: u64) -> Result<Option<Expected>, HeadError> {
+        match &self.layers[..] {
+            // Larger changes are worth the whole layer, and touch consecutive leaves or none.
+            [bottom, upper @ ..] if self.changes_are_small() => {
+                let changes = merge(blocks, upper, Expected::Some);
+                let touched = touched::survey(blocks, &bottom.root, changes, budget).await?;
+                Ok((touched.bytes <= budget).then_some(Expected::Listed(touched.leaves)))
+            }
+            _ => Ok(Some(Expected::Some)),
+        }
     }
 
     /// The stack with its changes merged with each other. `None` if the changes of one document no longer fit into a
     /// block.
     async fn merged_changes(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Vec<Layer>>, HeadError> {
-        match self.merged(blocks, 1, &mut Vec::new()).await {
+        match self.merged(blocks, 1, Expected::Some, &mut Vec::new()).await {
             Ok(upper) => Ok(Some(self.layers[..1].iter().cloned().chain(upper).collect())),
             Err(HeadError::TooLarge(_)) => Ok(None),
             Err(other) => Err(other),
@@ -192,19 +203,12 @@ impl CompactionJob {
         &self,
         blocks: &Arc<dyn Blocks>,
         from: usize,
+        expected: Expected,
         missing: &mut Vec<MissingDocument>,
     ) -> Result<Vec<Layer>, HeadError> {
         let settle = from == 0;
         let layers = &self.layers[from..];
         let mut writer = TreeWriter::new(blocks.clone());
-        let expected = match layers {
-            // With more changes than that, consecutive leaves are touched, or none.
-            [bottom, upper @ ..] if settle && self.changes_are_small() => {
-                let changes = merge(blocks, upper, Expected::Some);
-                Expected::Listed(touched::survey(blocks, &bottom.root, changes, u64::MAX).await?.leaves)
-            }
-            _ => Expected::Some,
-        };
         let mut merge = merge(blocks, layers, expected);
         let mut pace = YieldBudget::default();
         let mut value = Vec::new();
