@@ -64,7 +64,7 @@ fn place(documents: &[Document], n: usize, per_slice: usize) -> u64 {
 async fn at_once(documents: &[Document], capped: bool, per_slice: usize) -> Option<Root> {
     let mut last = BTreeMap::new();
     for (n, document) in documents.iter().enumerate() {
-        let place = place(documents, n, per_slice);
+        let place = if capped { place(documents, n, per_slice) } else { 0 };
         last.insert(key_of(document.get("_id").unwrap().clone()), (raw(document), place));
     }
     let mut writer = TreeWriter::new(memory());
