@@ -1,7 +1,5 @@
 //! Finds collections that delete documents by their age. Pure.
 
-use std::sync::Arc;
-
 use bson::{Bson, Document};
 
 use crate::naming::{Chosen, Item, Kind};
@@ -22,12 +20,14 @@ pub fn expiring(chosen: &Chosen) -> Vec<String> {
 pub fn without_expiry(mut chosen: Chosen) -> Chosen {
     for data in chosen.items.iter_mut().filter_map(|item| item.data.as_mut()) {
         data.options.remove(OPTION);
-        for index in Arc::make_mut(&mut data.indexes) {
-            index.remove(OPTION);
-            if let Ok(original) = index.get_document_mut("originalSpec") {
-                original.remove(OPTION);
+        data.change_indexes(|indexes| {
+            for index in indexes {
+                index.remove(OPTION);
+                if let Ok(original) = index.get_document_mut("originalSpec") {
+                    original.remove(OPTION);
+                }
             }
-        }
+        });
     }
     chosen
 }

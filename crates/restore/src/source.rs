@@ -49,6 +49,15 @@ impl PointInTimeCollection {
     pub fn is_clustered(&self) -> bool {
         self.options.contains_key("clusteredIndex")
     }
+
+    /// Changes the indexes. They stay shared with other collections if the change leaves them as they are.
+    pub fn change_indexes(&mut self, change: impl FnOnce(&mut Vec<Document>)) {
+        let mut changed = self.indexes.to_vec();
+        change(&mut changed);
+        if changed != *self.indexes {
+            self.indexes = changed.into();
+        }
+    }
 }
 
 /// Reads a boolean option as the server does, which also accepts numbers.

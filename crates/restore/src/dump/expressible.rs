@@ -126,14 +126,15 @@ fn leave_out(item: &mut Item) -> Vec<String> {
         data.options.remove(&name);
         left_out.push(format!("{name} of {from}"));
     }
-    let indexes = Arc::make_mut(&mut data.indexes);
-    indexes.iter_mut().for_each(never_expiring);
-    indexes.retain(|index| {
-        let is_written = !index.values().any(is_beyond_json);
-        if !is_written {
-            left_out.push(index_of(index, &from));
-        }
-        is_written
+    data.change_indexes(|indexes| {
+        indexes.iter_mut().for_each(never_expiring);
+        indexes.retain(|index| {
+            let is_written = !index.values().any(is_beyond_json);
+            if !is_written {
+                left_out.push(index_of(index, &from));
+            }
+            is_written
+        });
     });
     left_out
 }
