@@ -79,12 +79,15 @@ impl Source {
     async fn other_secondaries(&self, hello: &Hello) -> Vec<(Member, Hello)> {
         let addresses = hello.members.iter().map(|address| address.to_lowercase());
         let others = addresses.filter(|address| ![&hello.me, &hello.leader].contains(&&Some(address.clone())));
-        let asked = others.map(async |address| {
-            let node = self.member(&address);
-            let hello = tokio::time::timeout(ANSWERS_WITHIN, node.hello()).await.ok()?.ok()?;
-            (hello.secondary && !hello.lacks_indexes).then_some((node, hello))
-        });
+        let asked = others.map(async |address| self.secondary(&address).await);
         futures::future::join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// The member with this address, if it is a secondary that answers and has the indexes of the set.
+    async fn secondary(&self, address: &str) -> Option<(Member, Hello)> {
+        let node = self.member(address);
+        let hello = tokio::time::timeout(ANSWERS_WITHIN, node.hello()).await.ok()?.ok()?;
+        (hello.secondary && !hello.lacks_indexes).then_some((node, hello))
     }
 
     /// The member with this address.
@@ -108,9 +111,8 @@ impl Source {
 
     /// The member with this address, if it is a secondary that answers and reaches a position.
     pub async fn if_level(&self, address: &str, at: Ts) -> Option<Member> {
-        let node = (!self.is_direct()).then(|| self.member(address))?;
-        let hello = tokio::time::timeout(ANSWERS_WITHIN, node.hello()).await.ok()?.ok()?;
-        (hello.secondary && !hello.lacks_indexes && node.reach_unless_stalled(at).await.is_ok()).then_some(node)
+        let (node, _) = (!self.is_direct()).then(|| self.secondary(address))?.await?;
+        node.reach_unless_stalled(at).await.is_ok().then_some(node)
     }
 
     /// A server to read from, once it has reached a position, and its newest entry. If a secondary stands still or is `avoided`,
