@@ -72,6 +72,7 @@ async fn a_busy_set_of_5_0_comes_back() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on another version of MongoDB"]
 async fn a_busy_set_of_6_0_comes_back() -> Result<()> {
     a_busy_set_comes_back("6.0", 13, false).await
 }
