@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bson::doc;
 use headwater_tests::verification::{compare, instants_come_back, restored_on, until_complete, until_stored};
-use headwater_tests::{Headwater, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
+use headwater_tests::{Headwater, LogWatch, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
@@ -137,5 +137,30 @@ async fn a_server_without_a_replica_set_is_refused_with_a_reason() -> Result<()>
         .until("an alert about the missing replica set", &["status"], refused)
         .await?;
     eprintln!("{alert}");
+    Ok(())
+}
+
+/// The actor of the sync is stopped by its own last command, so several syncs give that race its chance.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_initial_sync_logs_its_end_and_removes_its_slices() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        let mut watch = LogWatch::from_now(&headwater.log("daemon"))?;
+        headwater
+            .json(&["deployment", "add", name, "--uri", &source.uri()])
+            .await?;
+        watch.until_logged("initial sync: complete").await?;
+        let sync = headwater
+            .node_folder()
+            .join(format!("store/rs/{name}/{}/sync/{:016x}", source.name(), 1));
+        let is_removed = |_: &Value| (sync.join("removed").exists() && !sync.join("begin").exists()).then_some(());
+        headwater
+            .until("the removal of the slices", &["status"], is_removed)
+            .await?;
+    }
     Ok(())
 }

@@ -257,17 +257,26 @@ impl SyncWork {
             epoch: record.epoch,
             phase,
         };
-        submit(&self.set.ctx.control, command).await?;
-        match record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) {
-            Some(image) => tracing::info!(
+        let (set, sync, began) = (self.set.clone(), self.stores.sync.clone(), self.began);
+        // In a task, since this actor is stopped as soon as the phase is complete, often before the command is answered.
+        let advancing = self.set.ctx.host.spawn(async move {
+            submit(&set.ctx.control, command).await?;
+            let (_, record) = set.record()?;
+            let Some(image) = record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) else {
+                tracing::info!("initial sync: {}", phase.text());
+                return Ok(());
+            };
+            tracing::info!(
                 documents = image.documents,
                 bytes = image.logical_bytes,
-                seconds = self.began.elapsed().as_secs(),
+                seconds = began.elapsed().as_secs(),
                 "initial sync: complete"
-            ),
-            None => tracing::info!("initial sync: {}", phase.text()),
-        }
-        Ok(())
+            );
+            // Never earlier: until the recovery image is published, the slices are the only copy.
+            tidied("the slices of the initial sync", sync.remove_all().await);
+            Ok(())
+        });
+        advancing.await?
     }
 
     /// Waits for the requested documents, puts them into the head, and applies the oplog up to the optime of the last read.
@@ -334,11 +343,6 @@ impl SyncWork {
         submit(&self.set.ctx.control, command).await?;
         let (_, record) = self.set.record()?;
         self.publish(&record, Phase::Complete).await?;
-        // Never earlier: until the recovery image is published, the slices are the only copy.
-        // In a task, since this actor is stopped as soon as the phase is complete.
-        let sync = self.stores.sync.clone();
-        let removal = async move { tidied("the slices of the initial sync", sync.remove_all().await) };
-        self.set.ctx.host.spawn(removal).await?;
         Ok(NextStep::Idle)
     }
 }
