@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_cluster::integrity::{CheckKind, DamageKind};
 use headwater_cluster::retention;
 use headwater_cluster::scrub::{self, ScrubStep};
-use headwater_model::Incarnation;
+use headwater_model::{Incarnation, Optime};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::Walked;
 use tokio::time::Instant;
@@ -170,10 +170,21 @@ impl Run {
             return Ok(());
         }
         let mut walk = store.walk(from)?;
-        let (began, mut bytes) = (Instant::now(), 0);
+        let (start, began, mut bytes) = (walk.position(), Instant::now(), 0);
         while let Some(walked) = walk.next().await? {
-            if let Walked::Sound { bytes: slice, .. } = &walked {
+            if let Walked::Sound {
+                key,
+                last,
+                bytes: slice,
+                ..
+            } = &walked
+            {
                 bytes += slice;
+                let state = self.state()?;
+                let known = state.integrity_of(&self.set.id).and_then(|known| known.damage.get(key));
+                if known.is_some_and(|damage| was_read_again(damage.oplog, start, *last)) {
+                    self.sound(key).await?;
+                }
             }
             self.walked(incarnation, walked).await?;
             self.cursor.oplog.insert(incarnation.0, walk.position());
@@ -188,16 +199,14 @@ impl Run {
 
     async fn walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), Fault> {
         match walked {
-            Walked::Sound {
-                key, entries, bytes, ..
-            } => {
+            Walked::Sound { entries, bytes, .. } => {
                 let counts = &mut self.standing.counts;
                 counts.entries += entries;
                 counts.bytes += bytes;
                 counts.bytes_total = counts.bytes_total.max(counts.bytes);
                 counts.objects = (counts.objects + 1).min(counts.objects_total.max(counts.objects + 1));
                 counts.objects_total = counts.objects_total.max(counts.objects);
-                self.sound(&key).await
+                Ok(())
             }
             Walked::Broken {
                 key,
@@ -213,7 +222,7 @@ impl Run {
         incarnation: Incarnation,
         object: String,
         detail: String,
-        range: Option<(headwater_model::Optime, headwater_model::Optime)>,
+        range: Option<(Optime, Optime)>,
     ) -> Result<(), Fault> {
         self.find(Finding {
             object,
@@ -225,5 +234,27 @@ impl Run {
             is_needless: false,
         })
         .await
+    }
+}
+
+/// Whether a walk from `start` to `last` has passed all entries that are recorded as lost. A segment has many slices, and an
+/// intact one says nothing about the others.
+fn was_read_again(lost: Option<(Incarnation, Optime, Optime)>, start: Optime, last: Optime) -> bool {
+    lost.is_none_or(|(_, after, until)| start <= after && until <= last)
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Ts;
+
+    use super::*;
+
+    #[test]
+    fn only_a_walk_over_the_lost_entries_clears_their_damage() {
+        let at = |ts| Optime { ts: Ts(ts), term: 1 };
+        let lost = Some((Incarnation(1), at(10), at(20)));
+        let walks = [(0, 10), (0, 15), (15, 30), (20, 30), (10, 20), (0, 30)];
+        let cleared = walks.map(|(start, last)| was_read_again(lost, at(start), at(last)));
+        assert_eq!(cleared, [false, false, false, false, true, true]);
     }
 }
