@@ -100,6 +100,7 @@ pub const MARKS: &[&str] = &[
     "raft: an open change of the members was finished",
     "restore checked",
     "restore: an archive was interrupted",
+    "restore: begun without a majority",
     "restore: refused, a transaction is undecided",
     "restore: the oplog is too damaged to open",
     "settings: agent tuned anew",
