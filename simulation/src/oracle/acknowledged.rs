@@ -40,6 +40,8 @@ pub enum Lost {
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     tips: BTreeMap<(ReplicaSetId, Incarnation), Optime>,
+    /// The stored bytes of the largest oplog slice.
+    pub largest: usize,
 }
 
 impl Acknowledged {
@@ -62,6 +64,7 @@ impl Acknowledged {
             .entry((header.replica_set, header.incarnation))
             .or_insert(Optime::ZERO);
         *tip = (*tip).max(header.last).max(ack.tip);
+        self.largest = self.largest.max(bytes.len());
         Ok(())
     }
 

@@ -5,8 +5,11 @@
 use headwater_cluster::{RaftFigures, RestoreState, State};
 use headwater_model::limits;
 
-/// The largest size of the changes from one slice, in memory. After an outage, one has over 400 KB even compressed.
-const SLICE_BYTES: usize = limits::MIB;
+/// The memory for the changes of a usual slice. Recovery images flush even a memtable without a bound, so a much larger
+/// allowance would hide that.
+const SLICE_BYTES: usize = 48 << 10;
+/// The slice after an outage can be larger. It is compressed, so its changes may take so many times its stored size.
+const EXPANSION: usize = 3;
 
 /// A limit that was exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,14 +62,15 @@ pub fn figures(figures: RaftFigures) -> Result<(), LimitExceeded> {
 }
 
 /// Judges the memory of heads, according to the metrics of a daemon. The limit is twice their budget, plus the changes of one
-/// slice.
-pub fn memory(metrics: &str, budget: usize) -> Result<(), LimitExceeded> {
+/// slice, which has `largest_slice` stored bytes at most.
+pub fn memory(metrics: &str, budget: usize, largest_slice: usize) -> Result<(), LimitExceeded> {
     let memtables = metrics
         .lines()
         .filter(|line| line.starts_with("headwater_memtable_bytes{"));
     let bytes = memtables.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
     let most = bytes.fold(0.0, f64::max) as usize;
-    within("bytes of changes in memory", most, 2 * budget + SLICE_BYTES)
+    let slice = SLICE_BYTES.max(EXPANSION * largest_slice);
+    within("bytes of changes in memory", most, 2 * budget + slice)
 }
 
 fn within(what: &'static str, count: usize, limit: usize) -> Result<(), LimitExceeded> {
@@ -86,8 +90,9 @@ mod tests {
         let most = 100_000 + SLICE_BYTES;
         let metrics =
             format!("# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{{replica_set=\"rs0\"}} {most}\n");
-        assert_eq!(memory(&metrics, 50_000), Ok(()));
-        assert_eq!(memory(&metrics, 49_999).map_err(|beyond| beyond.count), Err(most));
+        assert_eq!(memory(&metrics, 50_000, 0), Ok(()));
+        assert_eq!(memory(&metrics, 0, most.div_ceil(EXPANSION)), Ok(()));
+        assert_eq!(memory(&metrics, 49_999, 0).map_err(|beyond| beyond.count), Err(most));
         assert_eq!(within("nodes", 3, 3), Ok(()));
         assert!(within("nodes", 4, 3).is_err());
         let waiting = |waiting| {

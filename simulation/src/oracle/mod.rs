@@ -347,7 +347,7 @@ impl Oracle {
 
     /// Judges the metrics of a daemon whose heads have a memory budget of so many bytes.
     pub fn metrics(&self, metrics: &str, budget: usize) {
-        self.judge(|_, _| limits::memory(metrics, budget));
+        self.judge(|inner, _| limits::memory(metrics, budget, inner.acknowledged.largest));
     }
 
     /// Whether a replica set has an ended incarnation.
