@@ -42,6 +42,7 @@ pub mod network;
 pub mod oracle;
 pub mod parts;
 pub mod process;
+pub mod rare_moments;
 pub mod run;
 pub mod scenario;
 pub mod settings;

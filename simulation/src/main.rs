@@ -72,6 +72,9 @@ struct Flags {
     /// An old snapshot and old oplog are damaged
     #[arg(long, group = "story")]
     old_damage: bool,
+    /// Faults strike within an initial sync, a transaction and a change of the members
+    #[arg(long, group = "story")]
+    rare_moments: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -121,6 +124,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),
         (flags.old_damage, Drill::OldDamage),
+        (flags.rare_moments, Drill::RareMoments),
         (flags.uploads, Drill::Uploads),
     ];
     Arguments {
@@ -157,6 +161,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::HalfBegun) => " --half-begun",
         Some(Drill::OldDamage) => " --old-damage",
         Some(Drill::Uploads) => " --uploads",
+        Some(Drill::RareMoments) => " --rare-moments",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

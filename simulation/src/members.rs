@@ -61,7 +61,7 @@ async fn until_replaced(world: &World, at: usize, old: u64) {
 }
 
 /// A machine and the number of its node, if the cluster is complete and no other node is being replaced.
-async fn one_of_a_whole_cluster(world: &World, rng: &mut StdRng) -> Option<(usize, u64)> {
+pub(crate) async fn one_of_a_whole_cluster(world: &World, rng: &mut StdRng) -> Option<(usize, u64)> {
     let at = rng.gen_range(0..world.daemons.len());
     if world.replacing.get() {
         return None;
@@ -157,6 +157,12 @@ pub async fn remove(world: &World, rng: &mut StdRng) {
     let Some((at, old)) = one_of_a_whole_cluster(world, rng).await else {
         return;
     };
+    take_out(world, asked, old).await;
+    join_anew(world, (at, old), seed).await;
+}
+
+/// Drains a node, and requests its removal until it is gone.
+pub(crate) async fn take_out(world: &World, asked: usize, old: u64) {
     user_actions::ask(world, asked, UserRequest::Drain(old, true)).await;
     // The daemon that is asked may be the removed one, so the others are asked in turn.
     for turn in asked.. {
@@ -170,6 +176,10 @@ pub async fn remove(world: &World, rng: &mut StdRng) {
         tokio::time::sleep(PAUSE).await;
     }
     trace::mark("node removed");
+}
+
+/// Replaces the node that [`one_of_a_whole_cluster`] chose.
+pub(crate) async fn join_anew(world: &World, (at, old): (usize, u64), seed: u64) {
     throw_away(world, at, seed, PAUSE).await;
     until_replaced(world, at, old).await;
     world.replacing.set(false);

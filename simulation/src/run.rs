@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, store_drill,
-    time, trace, trash, user_actions,
+    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, rare_moments,
+    store_drill, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -58,6 +58,8 @@ pub enum Drill {
     Copy,
     /// See [`alarm`].
     Alarm,
+    /// See [`rare_moments`].
+    RareMoments,
 }
 
 /// The result of a run.
@@ -77,7 +79,7 @@ pub struct Outcome {
 
 /// Without faults, the world must become idle within this time, or something is stuck. It is longer than every back-off and
 /// timeout.
-const LIVENESS: Duration = Duration::from_secs(900);
+pub(crate) const LIVENESS: Duration = Duration::from_secs(900);
 /// Number of instants that are restored at the end.
 const SAMPLES: u32 = 8;
 /// Number of checkpoints that are restored at the end.
@@ -160,6 +162,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Trash) => trash::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
+        Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -177,6 +180,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Trash) => trash::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
+        Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

@@ -63,7 +63,7 @@ fn none_failed(outcomes: &[Outcome]) {
 #[test]
 fn no_seed_fails_and_together_they_reach_every_fault_and_rare_branch() {
     let mut outcomes = all(EVERY_CHANGE, SWARM);
-    for drill in [Drill::HalfBegun, Drill::OldDamage].map(Some) {
+    for drill in [Drill::HalfBegun, Drill::OldDamage, Drill::RareMoments].map(Some) {
         outcomes.extend(all(0..2, Options { drill, ..SWARM }));
     }
     none_failed(&outcomes);

@@ -272,6 +272,17 @@ fn number(bytes: &mut &[u8]) -> Option<u64> {
     Some(if length == 0 { u64::from(*first) } else { value })
 }
 
+/// Whether the last durable entry begins a change of the members.
+pub fn ends_in_joint_consensus(disk: &MemoryDisk) -> bool {
+    let Some((_, entry)) = disk.durable().into_iter().rfind(|(key, _)| key.starts_with(LOG)) else {
+        return false;
+    };
+    // Such entries have format 1: term, node, index, the third kind of payload, and the number of sets of voters.
+    let mut payload = &entry[SUM.end..];
+    let numbers = std::iter::from_fn(|| number(&mut payload));
+    numbers.skip(3).take(2).eq([2, 2])
+}
+
 /// Compares the logs of all members. The cluster must be idle: while it works, entries that no majority has accepted may
 /// differ.
 pub fn check(disks: &[(usize, MemoryDisk)]) -> Result<(), LogDivergence> {
