@@ -6,6 +6,7 @@ mod fixture;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -483,6 +484,27 @@ async fn merging_and_trimming_go_on_without_the_right_to_delete() {
     assert_eq!(store.trim(at(2)).await.unwrap(), at(2));
     assert_eq!(store.merge_small(ALL).await.unwrap().slices, 4);
     assert_eq!(last_positions(&open(&objects).await.unwrap(), 2).await.len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn maintenance_without_work_rarely_reads_the_store_but_keeps_reporting_damage() {
+    let (objects, store) = filled(6).await;
+    let maintain = async || {
+        store.trim(at(1)).await?;
+        store.merge_small(MergeSettings::default()).await
+    };
+    maintain().await.unwrap();
+    let calls = objects.calls();
+    tokio::time::advance(Duration::from_mins(9)).await;
+    maintain().await.unwrap();
+    assert_eq!(objects.calls(), calls);
+
+    let manifest = objects.contents().into_keys().find(|key| key.contains("/manifest/"));
+    objects.put(&manifest.unwrap(), "rotten".into()).await.unwrap();
+    tokio::time::advance(Duration::from_mins(1)).await;
+    for _ in 0..2 {
+        assert!(matches!(maintain().await, Err(StoreError::Damaged { .. })));
+    }
 }
 
 /// The stretches that a check of the structure finds broken.

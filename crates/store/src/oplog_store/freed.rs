@@ -21,7 +21,6 @@ use std::time::Duration;
 use headwater_model::Optime;
 use tokio::time::Instant;
 
-use super::index::Index;
 use super::{OplogStore, keys};
 use crate::objects::StoreError;
 
@@ -50,10 +49,5 @@ impl OplogStore {
     /// Records that the manifests were listed just now.
     pub(super) fn record_listing(&self) {
         *self.looked.lock() = Some(Instant::now());
-    }
-
-    /// Whether the known index answers a question, so that a store that bills requests need not be listed.
-    pub(super) fn spares_listing(&self, answers: impl FnOnce(&Index) -> bool) -> bool {
-        self.objects.bills_requests(&self.folder) && self.index().as_ref().is_some_and(answers)
     }
 }

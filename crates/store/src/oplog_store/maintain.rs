@@ -6,9 +6,12 @@
 //! clean removes them. Reversed, entries would be missing. A manifest is made from the previous one and written with
 //! `put_new` under the next number: of two maintainers one wins, and the other has changed nothing that counts.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use headwater_model::{Optime, limits};
+use tokio::time::Instant;
 
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
 use super::key_index::{self, KeyHash, KeysOf};
@@ -16,6 +19,10 @@ use super::load::Listing;
 use super::{MANIFEST, OplogStore, keys, segment};
 use crate::json_record;
 use crate::objects::{Put, StoreError, tidied};
+
+/// How often maintenance without work lists a store that bills nothing, to notice a lost manifest or first slice. A listing
+/// visits up to 1280 slices, so 1000 idle replica sets cost about 2000 `stat` calls a second at most.
+const LIST_EVERY: Duration = Duration::from_mins(10);
 
 /// When slices are merged.
 #[derive(Clone, Copy, Debug)]
@@ -125,6 +132,7 @@ impl OplogStore {
             (index.manifest.clone(), run, bytes >= settings.segment_bytes)
         })?;
         if run.len() < settings.min_slices.max(1) && !(full && run.len() > 1) {
+            *self.found_idle.lock() = Some(Instant::now());
             return Ok(Merged::default());
         }
         let (segment, bytes) = self.build_segment(&manifest, run, settings.keys_of).await?;
@@ -134,6 +142,12 @@ impl OplogStore {
         };
         let won = self.add_segment(manifest, segment, bytes).await?;
         Ok(if won { merged } else { Merged::default() })
+    }
+
+    /// Whether the known index shows that there is no work, and the store need not be listed to confirm that.
+    fn spares_listing(&self, has_no_work: impl FnOnce(&Index) -> bool) -> bool {
+        let is_recent = self.found_idle.lock().is_some_and(|at| at.elapsed() < LIST_EVERY);
+        (is_recent || self.objects.bills_requests(&self.folder)) && self.index().as_ref().is_some_and(has_no_work)
     }
 
     /// Stores a segment and the successor of `manifest`. Returns `false` if another maintainer was quicker.

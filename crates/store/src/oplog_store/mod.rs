@@ -60,6 +60,8 @@ pub struct OplogStore {
     maintaining: tokio::sync::Mutex<()>,
     /// When this process last listed the manifests and knew the newest one.
     looked: Mutex<Option<Instant>>,
+    /// When a listing last showed that there is nothing to merge.
+    found_idle: Mutex<Option<Instant>>,
     /// Key and index of the segment that was read last.
     segment: Mutex<Option<(String, Arc<Vec<segment::Part>>)>>,
     unmerged_keys: Mutex<select::UnmergedKeys>,
@@ -96,6 +98,7 @@ impl OplogStore {
             appending: tokio::sync::Mutex::default(),
             maintaining: tokio::sync::Mutex::default(),
             looked: Mutex::default(),
+            found_idle: Mutex::default(),
             segment: Mutex::default(),
             unmerged_keys: Mutex::default(),
         }
