@@ -145,9 +145,7 @@ impl CompactionJob {
         if !self.must_shrink() {
             return Ok(None);
         }
-        if self.changes_are_small()
-            && let Some(after) = self.merged_changes(blocks).await?
-        {
+        if let Some(after) = self.merged_changes(blocks).await? {
             return Ok(Some(after));
         }
         self.merged(blocks, 0, Expected::Some, missing).await.map(Some)
