@@ -110,7 +110,6 @@ async fn the_documented_roles_are_enough_for_every_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs several versions of MongoDB"]
 async fn series_without_a_view_come_back_before_and_after_their_conversions() -> Result<()> {
     const NAMES: [&str; 2] = ["shop.scanned", "shop.logged"];
     let env = TestEnvironment::new().await?;

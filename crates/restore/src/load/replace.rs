@@ -29,7 +29,7 @@ impl Load<'_> {
                 // This process may have been paused while another one took over the restore and finished it.
                 self.ledger.confirm_ownership().await?;
                 self.make_room(item, &old, &new).await?;
-                let renamed = self.rename(item, making).await;
+                let renamed = self.rename(item, making, &new).await;
                 // If the answer was lost, the repeated command has found nothing to rename.
                 if renamed.is_err() && !is_ours(&self.there(item, &item.to).await?) {
                     return renamed;
@@ -62,8 +62,13 @@ impl Load<'_> {
         }
     }
 
-    async fn rename(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
-        let (from, to) = (item.data_of(&making.name).to_string(), item.to_data().to_string());
+    /// Renames the collection that holds the documents. A server may store a series under its own name, without a view.
+    async fn rename(&self, item: &Item, making: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadFault> {
+        let has_buckets = new.iter().any(|there| there.name != making.name.coll);
+        let [from, to] = [&making.name, &item.to].map(|name| match has_buckets {
+            true => item.data_of(name).to_string(),
+            false => name.to_string(),
+        });
         let command = doc! { "renameCollection": from, "to": to, "dropTarget": true, "writeConcern": majority() };
         let renamed = self.target.try_run("admin", &command).await;
         renamed
