@@ -7,6 +7,7 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
+use headwater_oplog::collection::BUCKETS;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::definitions;
@@ -93,6 +94,11 @@ impl PointInTimeView {
             pipeline: document.get_array("pipeline").ok()?.clone(),
             collation: document.get_document("collation").ok().cloned(),
         })
+    }
+
+    /// Whether the server made it for a time series. Users may define other views on the same buckets.
+    pub fn is_of_series(&self) -> bool {
+        self.view_on.strip_prefix(BUCKETS) == Some(&self.namespace.coll)
     }
 }
 

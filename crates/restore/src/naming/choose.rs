@@ -255,7 +255,7 @@ fn offered(
     let mut left_out = Vec::new();
     for view in views {
         let name = view.namespace.clone();
-        if !view.view_on.starts_with(BUCKETS) {
+        if !view.is_of_series() {
             offered.extend([entry(name, Kind::View(view), None)]);
         } else if !offered.contains_key(&name) && selection.includes(&name) && !name.coll.starts_with(ASIDE) {
             left_out.push(format!("{name}: its buckets are missing in the backup"));

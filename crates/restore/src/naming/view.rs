@@ -3,7 +3,7 @@
 use bson::{Bson, Document};
 use headwater_model::Namespace;
 
-use super::{NamingFault, Selection};
+use super::{BUCKETS, NamingFault, Selection};
 use crate::source::PointInTimeView;
 
 /// The definition of the view under its new name `to`.
@@ -17,7 +17,7 @@ pub(super) fn renamed(
         ..view.clone()
     };
     for name in names(&mut changed) {
-        let reads = Namespace::new(&view.namespace.db, &*name);
+        let reads = Namespace::new(&view.namespace.db, take_seen(name));
         let renamed = selection.renamed(&reads)?;
         if renamed.db != to.db {
             return Err(NamingFault::ViewTorn {
@@ -26,14 +26,19 @@ pub(super) fn renamed(
                 db: renamed.db,
             });
         }
-        *name = renamed.coll;
+        name.push_str(&renamed.coll);
     }
     Ok(changed)
 }
 
 /// The names of the collections and views that a view reads, in the order of its definition.
 pub(super) fn reads(view: &PointInTimeView) -> Vec<String> {
-    names(&mut view.clone()).into_iter().map(std::mem::take).collect()
+    names(&mut view.clone()).into_iter().map(take_seen).collect()
+}
+
+/// Takes the part of a name by which users select and rename it. Of the buckets of a time series, the prefix stays behind.
+fn take_seen(name: &mut String) -> String {
+    name.split_off(if name.starts_with(BUCKETS) { BUCKETS.len() } else { 0 })
 }
 
 fn names(view: &mut PointInTimeView) -> Vec<&mut String> {

@@ -113,6 +113,20 @@ fn without_patterns_everything_of_the_user_is_restored_and_nothing_of_the_server
 }
 
 #[test]
+fn a_users_view_on_buckets_is_restored_and_follows_its_series() {
+    let raw = doc! { "_id": "shop.raw", "viewOn": "system.buckets.ts", "pipeline": [] };
+    let rename = Rename {
+        from: "shop.ts".into(),
+        to: "shop.old".into(),
+    };
+    let selection = Selection::new(&[], &[rename], false).unwrap();
+    let all = choose(backup().0, vec![PointInTimeView::read(&raw).unwrap()], &selection).unwrap();
+    let raw = all.items.iter().find(|item| item.to.coll == "raw").unwrap();
+    assert!(matches!(&raw.kind, Kind::View(view) if view.view_on == "system.buckets.old"));
+    assert!(all.left_out.is_empty());
+}
+
+#[test]
 fn options_and_not_names_show_which_collections_are_time_series() {
     let series = doc! { "timeseries": { "timeField": "t" } };
     for (name, options, seen, kind, data) in [

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
-use headwater_oplog::collection::BUCKETS;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -245,7 +244,7 @@ impl Draft<'_> {
         let [present, wanted] = [&course.present, &course.wanted].map(|state| {
             let view = PointInTimeView::read(&definitions::decode(state.as_ref()?).ok()?)?;
             // The buckets of a time series are reported in its place.
-            (!view.view_on.starts_with(BUCKETS)).then_some(view)
+            (!view.is_of_series()).then_some(view)
         });
         match (present, wanted) {
             (None, Some(view)) => self.catalog.last.push(Action::View(view)),
