@@ -38,6 +38,8 @@ pub fn servers(version: &str) -> ReplicaSetSpec {
     let spec = spec.parameter("reshardingMinimumOperationDurationMillis", 0);
     // The move of a chunk would give up behind a transaction that stays open.
     let spec = spec.parameter("migrationLockAcquisitionMaxWaitMS", 60_000);
+    // So would a resharding, after five seconds.
+    let spec = spec.parameter("reshardingCriticalSectionTimeoutMillis", 60_000);
     match version {
         "6.0" | "7.0" => spec,
         _ => spec.parameter("reshardingDelayBeforeRemainingOperationTimeQueryMillis", 0),
