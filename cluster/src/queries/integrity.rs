@@ -2,7 +2,7 @@
 
 use headwater_model::{Incarnation, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use crate::records::integrity::{Damage, DamageKind, Integrity, Repair, Soundness};
+use crate::records::integrity::{Damage, DamageKind, Integrity, Repair};
 use crate::records::replica_sets::ImageRef;
 use crate::state::State;
 
@@ -42,17 +42,30 @@ impl State {
         damage.iter().find(|(_, damage)| damage.snapshots.contains(snapshot))
     }
 
-    /// What is left of the image of a snapshot, or of the recovery image.
-    pub fn soundness(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>, image: &ImageRef) -> Soundness {
+    /// The damage that concerns the image of a snapshot, or the recovery image.
+    fn damage_of_image(
+        &self,
+        set: &ReplicaSetId,
+        snapshot: Option<&SnapshotId>,
+    ) -> impl Iterator<Item = (&String, &Damage)> {
         let all = self.integrity.get(set).into_iter().flat_map(|known| &known.damage);
-        let own = all.filter(|(_, damage)| snapshot.map_or(damage.head, |id| damage.snapshots.contains(id)));
-        let left = own.map(|(object, damage)| match damage.kind {
-            kind if kind.is_of_blocks() && !damage.unreadable.contains(&image.name) => Soundness::Partial,
-            // Later images of the same head have manifests of their own.
-            DamageKind::Image if object.contains("/images/") && !object.ends_with(&image.name) => Soundness::Whole,
-            _ => Soundness::Unusable,
-        });
-        left.max().unwrap_or(Soundness::Whole)
+        all.filter(move |(_, damage)| snapshot.map_or(damage.head, |id| damage.snapshots.contains(id)))
+    }
+
+    /// Whether anything of the image of a snapshot, or of the recovery image, can be read and trusted.
+    pub fn is_readable(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>, image: &ImageRef) -> bool {
+        self.damage_of_image(set, snapshot)
+            .all(|(object, damage)| match damage.kind {
+                // Later images of the same head have manifests of their own.
+                DamageKind::Image => object.contains("/images/") && !object.ends_with(&image.name),
+                kind => kind.is_of_blocks() && !damage.unreadable.contains(&image.name),
+            })
+    }
+
+    /// The number of damaged objects that cost such an image ranges of documents.
+    pub fn damaged_packs(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>) -> usize {
+        let own = self.damage_of_image(set, snapshot);
+        own.filter(|(_, damage)| damage.kind.is_of_blocks()).count()
     }
 
     /// The damage that keeps the recovery image from being restored whole.

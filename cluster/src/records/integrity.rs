@@ -274,17 +274,6 @@ pub struct Damage {
     pub unreadable: BTreeSet<String>,
 }
 
-/// What known damage leaves of an image, the best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Soundness {
-    /// All of it.
-    Whole,
-    /// It lacks ranges of documents.
-    Partial,
-    /// Nothing that can be read and trusted.
-    Unusable,
-}
-
 impl Check {
     /// Whether it waits or runs.
     pub fn is_running(&self) -> bool {

@@ -110,7 +110,7 @@ impl StatusViews {
             for incarnation in (1..=record.incarnation.0).map(Incarnation) {
                 let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
                 let all = bases(&state, &id, &record);
-                let whole = all.iter().filter(|base| !base.is_damaged).cloned().collect();
+                let whole = all.iter().filter(|base| !base.is_damaged()).cloned().collect();
                 let whole = offered(whole, incarnation, &oplog);
                 let view = |(range, damaged)| TimelineRange {
                     replica_set: id.clone(),
@@ -267,7 +267,7 @@ mod tests {
             at: at(n),
             documents: 0,
             bytes: 0,
-            is_damaged: false,
+            damaged_objects: 0,
         }
     }
 

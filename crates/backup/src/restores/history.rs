@@ -46,7 +46,7 @@ impl History {
         let (mut earlier, ranges, _) = inventory(set).await?;
         earlier.retain(|base| {
             let reach = restorable(std::slice::from_ref(base), &ranges);
-            (base.incarnation, base.is_damaged) == (plan.incarnation(), plan.base.is_damaged)
+            (base.incarnation, base.is_damaged()) == (plan.incarnation(), plan.base.is_damaged())
                 && base.at.ts < plan.base.at.ts
                 && reach.iter().any(|range| range.to >= plan.until)
         });

@@ -1,6 +1,5 @@
 //! What a restore can start from: images, and stretches of oplog without a gap.
 
-use headwater_cluster::integrity::Soundness;
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -27,16 +26,12 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
         .iter()
         .filter(|image| record.phase == Phase::Complete && !is_checkpoint(image));
     let all = snapshots.chain(recovery_image.map(|image| (base(None, image), image)));
-    let usable = all.filter_map(
-        |(base, image)| match state.soundness(set, base.snapshot.as_ref(), image) {
-            Soundness::Whole => Some(base),
-            Soundness::Partial => Some(Base {
-                is_damaged: true,
-                ..base
-            }),
-            Soundness::Unusable => None,
-        },
-    );
+    let usable = all
+        .filter(|(base, image)| state.is_readable(set, base.snapshot.as_ref(), image))
+        .map(|(base, _)| Base {
+            damaged_objects: state.damaged_packs(set, base.snapshot.as_ref()),
+            ..base
+        });
     let mut bases: Vec<Base> = usable.collect();
     bases.sort_by_key(|base| (base.incarnation, base.at));
     bases
@@ -72,7 +67,7 @@ fn base(snapshot: Option<SnapshotId>, image: &ImageRef) -> Base {
         at: image.at,
         documents: image.documents,
         bytes: image.logical_bytes,
-        is_damaged: false,
+        damaged_objects: 0,
     }
 }
 

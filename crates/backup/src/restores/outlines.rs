@@ -25,7 +25,7 @@ const MOST_BYTES: u64 = 32 * limits::MIB as u64;
 /// The outline of a plan's instant, from the cache or new.
 pub(super) async fn outline(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result<Outline, Refusal> {
     let state = set.ctx.control.state();
-    let known = state.integrity_of(&set.id).filter(|_| plan.base.is_damaged);
+    let known = state.integrity_of(&set.id).filter(|_| plan.base.is_damaged());
     let key = Key {
         set: set.id.clone(),
         incarnation: plan.incarnation(),
@@ -73,7 +73,7 @@ async fn made(set: &ReplicaSetContext, plan: &Plan) -> Result<(Outline, bool), R
     let made = materialize(set, plan, scratch, Extent::outline()).await?;
     let version = made.source_version().to_owned();
     let mut lost = Vec::new();
-    if plan.base.is_damaged {
+    if plan.base.is_damaged() {
         let mut survey = lost_blocks::survey(set).await?;
         for collection in made.head().collections() {
             let holes = survey.layers(collection.layers()).await.map_err(head_refusal)?;

@@ -248,7 +248,7 @@ mod tests {
                 at: at(100),
                 documents: 0,
                 bytes: 0,
-                is_damaged: false,
+                damaged_objects: 0,
             },
             until: Ts(until),
             verbatim: false,

@@ -154,7 +154,7 @@ mod tests {
             at: at(n),
             documents: 0,
             bytes: 0,
-            is_damaged: false,
+            damaged_objects: 0,
         };
         let range = ContiguousRange {
             incarnation: Incarnation(1),

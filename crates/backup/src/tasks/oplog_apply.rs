@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
-use headwater_cluster::integrity::{RepairedImage, Soundness};
+use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
@@ -64,7 +64,7 @@ const LOOK_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(
 /// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
 async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, Fault> {
     let (state, _) = set.record()?;
-    let is_usable = |id, image| state.soundness(&set.id, id, image) != Soundness::Unusable;
+    let is_usable = |id, image| state.is_readable(&set.id, id, image);
     let snapshots = state
         .snapshots_of(&set.id)
         .filter_map(|((_, id), snapshot)| Some((id, snapshot.image.as_ref()?)));

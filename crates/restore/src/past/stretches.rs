@@ -74,7 +74,7 @@ mod tests {
             at: at(n),
             documents: 0,
             bytes: 0,
-            is_damaged: false,
+            damaged_objects: 0,
         });
         let ranges = [(10, 40), (50, 90)].map(|(start, tip)| ContiguousRange {
             incarnation,

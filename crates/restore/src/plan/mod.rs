@@ -6,6 +6,8 @@
 
 pub mod verification;
 
+use std::cmp::Reverse;
+
 use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
 
 /// An image that a restore can start from. Only images that showed a consistent state may be offered.
@@ -23,8 +25,16 @@ pub struct Base {
     pub documents: u64,
     /// Size in bytes of BSON.
     pub bytes: u64,
-    /// Whether it is known to lack documents. It is used only where no whole image gives the same instant.
-    pub is_damaged: bool,
+    /// How many damaged objects it is known to need. Of the images that give an instant, one with the fewest is used: images
+    /// share most blocks, so the others usually lack the same documents and more.
+    pub damaged_objects: usize,
+}
+
+impl Base {
+    /// Whether it is known to lack documents.
+    pub fn is_damaged(&self) -> bool {
+        self.damaged_objects > 0
+    }
 }
 
 /// A range of oplog that is stored without a gap.
@@ -208,7 +218,7 @@ pub fn plan(
                 .map(|b| (reach(b, ranges), b))
                 .max_by_key(
                     // Of the images from which the tip can be reached, the newest needs the least oplog.
-                    |(to, b)| (*to, !b.is_damaged, b.at),
+                    |(to, b)| (*to, Reverse(b.damaged_objects), b.at),
                 );
             let (until, base) = newest.ok_or_else(|| refusal(Reason::NotSynced(current), Ts::MAX, bases, ranges))?;
             Ok(Plan {
@@ -228,7 +238,7 @@ fn reaching(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> 
     let base = bases
         .iter()
         .filter(|b| b.at.ts <= ts && ts <= reach(b, ranges))
-        .max_by_key(|b| (b.incarnation, !b.is_damaged, b.at, b.snapshot.is_some()))?;
+        .max_by_key(|b| (b.incarnation, Reverse(b.damaged_objects), b.at, b.snapshot.is_some()))?;
     Some(Plan {
         base: base.clone(),
         until: ts,

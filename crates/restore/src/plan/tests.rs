@@ -13,7 +13,7 @@ fn base(name: &str, incarnation: u64, at: Optime) -> Base {
         at,
         documents: 0,
         bytes: 0,
-        is_damaged: false,
+        damaged_objects: 0,
     }
 }
 
@@ -45,6 +45,18 @@ fn backup() -> (Vec<Base>, Vec<ContiguousRange>) {
 fn ask(wanted: Wanted) -> Result<(String, Ts), NotRestorable> {
     let (bases, ranges) = backup();
     plan(&bases, &ranges, Incarnation(2), &wanted).map(|p| (p.base.name, p.until))
+}
+
+#[test]
+fn the_newest_of_the_least_damaged_images_is_used() {
+    let (mut bases, ranges) = backup();
+    for (older, newer, chosen) in [(0, 1, "three"), (1, 2, "three"), (1, 1, "way"), (2, 1, "way")] {
+        (bases[2].damaged_objects, bases[3].damaged_objects) = (older, newer);
+        for wanted in [Wanted::Latest, Wanted::Position(Ts::new(490, 1))] {
+            let plan = plan(&bases, &ranges, Incarnation(2), &wanted).unwrap();
+            assert_eq!(plan.base.name, chosen, "{older}, {newer}");
+        }
+    }
 }
 
 #[test]

@@ -89,7 +89,7 @@ mod tests {
             at: at(seconds),
             documents: 0,
             bytes: 0,
-            is_damaged: false,
+            damaged_objects: 0,
         }
     }
 

@@ -32,7 +32,7 @@ impl Run {
     /// Verifies the requested instant, or one chosen at random.
     pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), Fault> {
         let mut found = inventory(&self.set).await.map_err(retryable)?;
-        found.0.retain(|base| !base.is_damaged);
+        found.0.retain(|base| !base.is_damaged());
         let (bases, ranges, current) = &found;
         let at = match wanted {
             Some(at) => at,
