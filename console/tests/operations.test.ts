@@ -190,6 +190,7 @@ test("the tree of actors is shown on request", () =>
 test("a node is drained and removed, and the backup continues", LONG, () =>
   visitAsAdmin(async (user) => {
     const nodes = async () => (await servers.call<ClusterView>("GET", "cluster")).nodes;
+    servers.expectError("this node was removed from its cluster");
     await servers.joinDaemon();
     const { id, address } = await eventually("a second node", async () =>
       (await nodes()).find((node) => node.id !== 1 && node.voter),

@@ -49,6 +49,7 @@ export class Servers {
   private readonly headwater = join(this.folder, "headwater");
   private readonly children: ChildProcess[] = [];
   private readonly clients: MongoClient[] = [];
+  private readonly expectedErrors: string[] = [];
   private readonly headwaterLogs: string[] = [];
   private masterKeys = "";
   private daemonLog = "";
@@ -153,12 +154,19 @@ export class Servers {
     return positionText({ t, i });
   }
 
+  /** Permits errors with this text in the logs. */
+  expectError(text: string): void {
+    this.expectedErrors.push(text);
+  }
+
   async stop() {
     await Promise.all(this.clients.map((client) => client.close()));
     await Promise.all(this.kill().map((child) => once(child, "exit")));
     const lines = this.headwaterLogs.flatMap((path) => readFileSync(path, "utf8").split("\n"));
     // As in the tests of the daemon, an agent may report the state of a source.
-    const errors = lines.filter((line) => /panicked|^\S+ +ERROR (?!.*source (not reachable|refuses))/.test(line));
+    const errors = lines
+      .filter((line) => /panicked|^\S+ +ERROR (?!.*source (not reachable|refuses))/.test(line))
+      .filter((line) => !this.expectedErrors.some((text) => line.includes(text)));
     if (process.env.HEADWATER_KEEP) console.log(`Data and logs are in ${this.folder}`);
     else rmSync(this.folder, { recursive: true });
     if (errors.length > 0) throw new Error(`unexpected in the logs:\n${errors.join("\n")}`);
