@@ -4,11 +4,17 @@ use std::time::Duration;
 
 use headwater_model::limits;
 
+/// The polls of many idle streams begin together at these ticks of the clock, so that threads wake less often.
+/// A tick has 50 polls of 1000 streams, which is within [`limits::SERVICE_CALLS_AT_ONCE`].
+const TICK_MS: u64 = 100;
+
 /// How long a stream waits after a poll that brought no work. Polls are most of what an idle stream costs the agent, the
 /// service and the source.
-pub fn idle_poll_pause(streams: usize, usual: Duration) -> Duration {
+pub fn idle_poll_pause(streams: usize, usual: Duration, now_ms: i64) -> Duration {
     let shared_ms = streams as u64 * 1000 / limits::IDLE_POLLS_PER_SECOND;
-    usual.max(Duration::from_millis(shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS)))
+    let longest_ms = shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS);
+    let past_tick_ms = (now_ms.unsigned_abs() + longest_ms) % TICK_MS;
+    usual.max(Duration::from_millis(longest_ms.saturating_sub(past_tick_ms)))
 }
 
 /// A warning with its cure, if so many streams may need more open files than `limit`.
@@ -28,8 +34,15 @@ mod tests {
 
     #[test]
     fn only_many_streams_poll_less_often() {
-        let pause = |streams| idle_poll_pause(streams, Duration::from_millis(500)).as_millis();
+        let pause = |streams| idle_poll_pause(streams, Duration::from_millis(500), 0).as_millis();
         assert_eq!([0, 125, 250, 500, 4096].map(pause), [500, 500, 1000, 2000, 2000]);
+    }
+
+    #[test]
+    fn only_many_streams_poll_together() {
+        let next = |streams, now| now + idle_poll_pause(streams, Duration::from_millis(500), now).as_millis() as i64;
+        assert_eq!([7, 99, 101].map(|now| next(1000, now)), [2000, 2000, 2100]);
+        assert_eq!([7, 99, 101].map(|now| next(1, now)), [507, 599, 601]);
     }
 
     #[test]

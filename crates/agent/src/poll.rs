@@ -72,7 +72,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             ordered = Some(asked);
         }
         let pause = match ordered.is_none_or(|at| at.elapsed() > IDLE_AFTER) {
-            true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every),
+            true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms()),
             false => ctx.settings.poll_every,
         };
         comparisons.follow(reply.compare);

@@ -81,8 +81,13 @@ fn configure(cfg: &mut web::ServiceConfig) {
 /// Adds the routes of all endpoints, one resource for each path.
 fn routes(cfg: &mut web::ServiceConfig) {
     let mut endpoints = api::endpoints();
-    // actix-web compares a request with one path after the other, and agents call all the time: theirs come first.
-    endpoints.sort_by_key(|endpoint| endpoint.right != Some(Permission::Ship));
+    // actix-web compares a request with one path after the other, so the most frequent come first: polls, then agents' other calls.
+    endpoints.sort_by_key(|endpoint| {
+        (
+            !endpoint.path.ends_with("/poll"),
+            endpoint.right != Some(Permission::Ship),
+        )
+    });
     while let Some(first) = endpoints.first() {
         let path = first.path;
         let same_path: Vec<_> = endpoints.extract_if(.., |endpoint| endpoint.path == path).collect();

@@ -24,15 +24,12 @@ use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
 use crate::replica_set::ReplicaSetContext;
 use crate::restores::is_to_archive;
 
-/// How often snapshots are checked for expiry. That takes the control state only, so it is cheap.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// If nothing of an archive was read for this long, its reader is gone.
 const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
 
 /// The work of the Retention child.
 pub struct RetentionWork {
     set: Arc<ReplicaSetContext>,
-    look: Instant,
     oplog: Instant,
     /// How many bytes of each archive were read, and when that number was first seen.
     archives: BTreeMap<u64, (u64, Instant)>,
@@ -45,7 +42,6 @@ impl RetentionWork {
         let oplog = now + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
         RetentionWork {
             set,
-            look: now,
             oplog,
             archives: BTreeMap::new(),
         }
@@ -235,17 +231,15 @@ impl RetentionWork {
 impl Work for RetentionWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let now = Instant::now();
-        if now >= self.look {
-            self.look = now + CHECK_INTERVAL;
-            let (state, record) = self.set.record()?;
-            self.expire(&state, &record).await?;
-            self.end_forgotten_archives(&state, &record).await?;
-        }
+        // These read the control state only, so every step of the actor's timer can afford them.
+        let (state, record) = self.set.record()?;
+        self.expire(&state, &record).await?;
+        self.end_forgotten_archives(&state, &record).await?;
         if now >= self.oplog {
             self.oplog = now + self.set.ctx.tuning.maintenance_interval();
             self.trim_oplog().await?;
         }
-        Ok(NextStep::After(self.look.min(self.oplog) - now))
+        Ok(NextStep::After(self.oplog - now))
     }
 
     fn gauge(&self) -> Option<Gauge> {
