@@ -20,8 +20,8 @@ use super::{MANIFEST, OplogStore, keys, segment};
 use crate::json_record;
 use crate::objects::{Put, StoreError, tidied};
 
-/// How often maintenance without work lists a store that bills nothing, to notice a lost manifest or first slice. A listing
-/// visits up to 1280 slices, so 1000 idle replica sets cost about 2000 `stat` calls a second at most.
+/// How often maintenance without work lists a store that bills nothing, to notice a damaged manifest or a lost first slice.
+/// A listing visits up to 1280 slices, so one for each of 1000 idle replica sets costs about 2000 `stat` calls a second.
 const LIST_EVERY: Duration = Duration::from_mins(10);
 
 /// When slices are merged.

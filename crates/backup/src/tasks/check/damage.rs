@@ -13,7 +13,7 @@
 //! - **The head.** Blocks that only the head needs are rebuilt: an image that needs lost blocks is refused, and the
 //!   head starts again from its last image.
 //! - **Lasting damage.** The control state records the object, the kind of damage, the snapshots, and the ranges of
-//!   documents. A restore prefers a whole image, and otherwise fails only if it needs such a range. None replays a lost
+//!   documents. A restore prefers the least damaged image, and fails only if it needs such a range. None replays a lost
 //!   stretch of oplog. A snapshot of a damaged head counts as damaged until a check finds it whole.
 //!
 //! `source/healing.rs` reads the ranges that the head has lost from the source again.
