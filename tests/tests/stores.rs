@@ -290,6 +290,36 @@ async fn a_mongodb_store_works_through_elections_of_its_set() -> Result<()> {
     Ok(())
 }
 
+/// The driver retries none of the commands that prepare a store.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mongodb_store_opens_whichever_command_an_election_interrupts() -> Result<()> {
+    const INTERRUPTED_BY_ELECTION: i32 = 11602;
+    let env = TestEnvironment::new().await?;
+    let set = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let admin = set.client().database("admin");
+    let faults = [
+        doc! { "writeConcernError": { "code": INTERRUPTED_BY_ELECTION, "errmsg": "operation was interrupted" } },
+        doc! { "errorCode": INTERRUPTED_BY_ELECTION },
+        doc! { "closeConnection": true },
+    ];
+    for command in ["createIndexes", "create"] {
+        for (number, fault) in faults.iter().enumerate() {
+            let mut data = doc! { "failCommands": [command], "appName": "headwater store" };
+            data.extend(fault.clone());
+            let on = doc! { "configureFailPoint": "failCommand", "mode": { "times": 2 }, "data": data };
+            let hits_before = admin.run_command(on).await?.get_i32("count")?;
+            let opened = opener(&set.store_uri(&format!("{command}{number}")), None)?().await;
+            let store = opened.with_context(|| format!("{command} with {fault}"))?;
+            let off = doc! { "configureFailPoint": "failCommand", "mode": "off" };
+            ensure!(admin.run_command(off).await?.get_i32("count")? == hits_before + 2);
+            // These need the collections and the index.
+            ensure!(store.put_new("k", Bytes::from(vec![7; 700_000])).await? == Put::Created);
+            ensure!(store.list("").await?.len() == 1);
+        }
+    }
+    Ok(())
+}
+
 /// A clock that is two hours fast. To its daemon, every write in progress looks abandoned.
 struct Ahead;
 

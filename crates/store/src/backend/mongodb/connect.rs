@@ -96,7 +96,7 @@ async fn prepared(
 ) -> Result<(MongodbObjects, BackingSet), StoreError> {
     let shown = redact::uri(&place.connection);
     let (opened, seeds) = client(place, password, host).await?;
-    let hello = opened.database.run_command(doc! { "hello": 1 }).await;
+    let hello = failure::retried(|| opened.database.run_command(doc! { "hello": 1 })).await;
     let mut set =
         backing_set(&hello.map_err(|e| failure::of(&shown, &e))?).map_err(|detail| refused(&shown, detail))?;
     // Also include the names by which this daemon reaches them.
@@ -108,21 +108,18 @@ async fn prepared(
         .keys(doc! { "_id": 1, "size": 1 })
         .options(IndexOptions::builder().name(LISTING.to_owned()).build())
         .build();
-    opened
-        .objects
-        .create_index(listing)
+    failure::retried(|| opened.objects.create_index(listing.clone()))
         .await
         .map_err(|e| failure::of(&shown, &e))?;
     // Created now, because older servers create no collection within a transaction. The content of chunks is compressed
     // already.
     let plain = doc! { "wiredTiger": { "configString": "block_compressor=none" } };
     for (name, engine) in [("chunks", Some(plain)), ("pending", None)] {
-        match opened
-            .database
-            .create_collection(name)
-            .optional(engine, |create, engine| create.storage_engine(engine))
-            .await
-        {
+        let create = || {
+            let create = opened.database.create_collection(name);
+            create.optional(engine.clone(), |create, engine| create.storage_engine(engine))
+        };
+        match failure::retried(create).await {
             Err(error) if !failure::exists_already(&error) => return Err(failure::of(&shown, &error)),
             _ => {}
         }

@@ -1,4 +1,6 @@
-//! Translates the driver's errors.
+//! Translates the driver's errors, and retries after those that pass.
+
+use std::time::Duration;
 
 use headwater_mongo::message;
 use mongodb::error::{Error, ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
@@ -10,6 +12,9 @@ const DUPLICATE_KEY: i32 = 11000;
 const FULL: [i32; 2] = [14031, 12501];
 /// The most characters of an error message that are passed on: enough for a command that makes a certificate.
 const MESSAGE_MAX_CHARS: usize = 1000;
+/// Short at first, since a planned step-down takes less than a second. Together they outlast the ten seconds after which a
+/// replica set replaces a silent primary.
+const RETRY_PAUSES_MS: [u64; 7] = [100, 200, 500, 1_000, 2_000, 4_000, 4_000];
 
 fn codes(error: &Error) -> Vec<i32> {
     match error.kind.as_ref() {
@@ -41,6 +46,22 @@ pub fn is_passing(error: &Error) -> bool {
     error.contains_label(TRANSIENT_TRANSACTION_ERROR)
         || matches!(kind, ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. })
         || codes(error).iter().any(|code| ELECTING.contains(code))
+}
+
+/// Runs an idempotent command until no election interrupts it. The driver retries neither DDL commands, nor generic
+/// commands, nor deletes of many documents.
+pub async fn retried<T, F>(command: impl Fn() -> F) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+{
+    for pause in RETRY_PAUSES_MS {
+        match command().await {
+            Err(error) if is_passing(&error) => {}
+            ended => return ended,
+        }
+        tokio::time::sleep(Duration::from_millis(pause)).await;
+    }
+    command().await
 }
 
 /// The error for callers of the store.

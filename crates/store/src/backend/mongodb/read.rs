@@ -1,7 +1,6 @@
 //! Reading. The module `mongodb` explains what a read waits for.
 
 use std::ops::{Range, RangeInclusive};
-use std::time::Duration;
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, RawDocumentBuf, doc};
@@ -13,8 +12,6 @@ use crate::objects::{ObjectMeta, StoreError};
 
 /// How long the server waits until its newest entry is committed.
 const COMMIT_WAIT_MS: i64 = 20_000;
-/// The pauses between retries of a read while the backing set elects a primary.
-const PAUSES_MS: [u64; 6] = [100, 200, 500, 1_000, 2_000, 4_000];
 /// How often a read starts again because its object was replaced meanwhile.
 const REPLACED: usize = 8;
 
@@ -225,17 +222,8 @@ impl MongodbObjects {
         command: Document,
         sees: ReadConcern,
     ) -> Result<Vec<RawDocumentBuf>, StoreError> {
-        let mut pauses = PAUSES_MS.iter();
-        loop {
-            let error = match self.command_once(command.clone(), sees).await {
-                Ok(found) => return Ok(found),
-                Err(error) => error,
-            };
-            match pauses.next() {
-                Some(pause) if failure::is_passing(&error) => tokio::time::sleep(Duration::from_millis(*pause)).await,
-                _ => return Err(failure::of(key, &error)),
-            }
-        }
+        let found = failure::retried(|| self.command_once(command.clone(), sees)).await;
+        found.map_err(|error| failure::of(key, &error))
     }
 
     async fn command_once(

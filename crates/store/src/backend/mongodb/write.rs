@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bson::{Document, RawDocumentBuf, doc, rawdoc};
+use bson::{RawDocumentBuf, doc, rawdoc};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use mongodb::error::{Error, UNKNOWN_TRANSACTION_COMMIT_RESULT};
@@ -243,7 +243,8 @@ impl MongodbObjects {
         if marked.matched_count == 0 {
             return Ok(());
         }
-        delete_all(&self.chunks, doc! { "_id": ids }).await.map_err(failed)?;
+        let delete = || self.chunks.delete_many(doc! { "_id": &ids });
+        failure::retried(delete).await.map_err(failed)?;
         self.pending.delete_one(entry).await.map(drop).map_err(failed)
     }
 }
@@ -258,17 +259,6 @@ async fn insert_chunks(
     let chunks = (first..).zip(bytes.chunks(CHUNK_BYTES));
     let chunks = chunks.map(|(number, bytes)| rawdoc! { "_id": binary(&apart.chunk(number)), "d": binary(bytes) });
     collection.insert_many(chunks).await.map(drop)
-}
-
-/// Deletes all matching documents. The driver does not retry this command itself.
-async fn delete_all(collection: &Collection<RawDocumentBuf>, filter: Document) -> Result<(), Error> {
-    for _ in 0..TRIES {
-        match collection.delete_many(filter.clone()).await {
-            Err(error) if failure::is_passing(&error) => tokio::time::sleep(PAUSE).await,
-            deleted => return deleted.map(drop),
-        }
-    }
-    collection.delete_many(filter).await.map(drop)
 }
 
 /// Commits, and repeats that while it is unknown whether the commit took effect.
