@@ -38,8 +38,7 @@ impl State {
 
     /// The damage that keeps a snapshot from being restored whole.
     pub fn damage_of(&self, set: &ReplicaSetId, snapshot: &SnapshotId) -> Option<(&String, &Damage)> {
-        let damage = &self.integrity.get(set)?.damage;
-        damage.iter().find(|(_, damage)| damage.snapshots.contains(snapshot))
+        self.damage_of_image(set, Some(snapshot)).next()
     }
 
     /// The damage that concerns the image of a snapshot, or the recovery image.
@@ -70,7 +69,6 @@ impl State {
 
     /// The damage that keeps the recovery image from being restored whole.
     pub fn damage_of_head(&self, set: &ReplicaSetId) -> Option<(&String, &Damage)> {
-        let damage = &self.integrity.get(set)?.damage;
-        damage.iter().find(|(_, damage)| damage.head)
+        self.damage_of_image(set, None).next()
     }
 }
