@@ -16,7 +16,7 @@ use crate::user::UserRequest;
 use crate::user_actions;
 use crate::world::World;
 
-const PAUSE: Duration = Duration::from_millis(700);
+pub(crate) const PAUSE: Duration = Duration::from_millis(700);
 
 /// The nodes as the leader sees them; `None` if no node says that it leads.
 pub async fn view(world: &World) -> Option<ClusterView> {
@@ -79,12 +79,11 @@ pub async fn replace(world: &World, rng: &mut StdRng) {
         return;
     };
     trace::mark("daemon lost its disk");
-    throw_away(world, at, seed, away).await;
-    until_replaced(world, at, old).await;
-    world.replacing.set(false);
+    join_anew(world, (at, old), seed, away).await;
 }
 
-async fn throw_away(world: &World, at: usize, seed: u64, away: Duration) {
+/// Replaces the node that [`one_of_a_whole_cluster`] chose: its machine comes back with an empty disk.
+pub(crate) async fn join_anew(world: &World, (at, old): (usize, u64), seed: u64, away: Duration) {
     let machine = &world.daemons[at];
     trace::line(&format!("{} loses its disk", machine.borrow().name()));
     machine.borrow_mut().kill(seed);
@@ -94,6 +93,8 @@ async fn throw_away(world: &World, at: usize, seed: u64, away: Duration) {
     if machine.borrow().process.is_none() {
         machine.borrow_mut().boot(&world.parts);
     }
+    until_replaced(world, at, old).await;
+    world.replacing.set(false);
 }
 
 /// Flips a bit on a daemon's own disk while the machine is off. The daemon must refuse to start with it. In a cluster of
@@ -120,16 +121,15 @@ pub async fn rot(world: &World, rng: &mut StdRng) {
     match old.filter(|_| flipped.is_some()) {
         Some(old) => {
             trace::mark("daemon lost its disk");
-            throw_away(world, at, seeds.1, PAUSE).await;
-            until_replaced(world, at, old).await;
+            join_anew(world, (at, old), seeds.1, PAUSE).await;
         }
         None => {
             machine.borrow_mut().kill(seeds.1);
             machine.borrow_mut().repair();
             machine.borrow_mut().boot(&world.parts);
+            world.replacing.set(false);
         }
     }
-    world.replacing.set(false);
 }
 
 /// Drains a node, and ends that after a while.
@@ -158,7 +158,7 @@ pub async fn remove(world: &World, rng: &mut StdRng) {
         return;
     };
     take_out(world, asked, old).await;
-    join_anew(world, (at, old), seed).await;
+    join_anew(world, (at, old), seed, PAUSE).await;
 }
 
 /// Drains a node, and requests its removal until it is gone.
@@ -176,11 +176,4 @@ pub(crate) async fn take_out(world: &World, asked: usize, old: u64) {
         tokio::time::sleep(PAUSE).await;
     }
     trace::mark("node removed");
-}
-
-/// Replaces the node that [`one_of_a_whole_cluster`] chose.
-pub(crate) async fn join_anew(world: &World, (at, old): (usize, u64), seed: u64) {
-    throw_away(world, at, seed, PAUSE).await;
-    until_replaced(world, at, old).await;
-    world.replacing.set(false);
 }

@@ -85,7 +85,8 @@ async fn cut_power_while_members_change(world: &World, rng: &mut StdRng) -> Resu
         daemon.borrow_mut().boot(&world.parts);
     }
     sleep(SETTLES_WITHIN).await;
-    let joined = timeout(run::LIVENESS, members::join_anew(world, (at, node), rng.next_u64())).await;
+    let joining = members::join_anew(world, (at, node), rng.next_u64(), members::PAUSE);
+    let joined = timeout(run::LIVENESS, joining).await;
     joined.map_err(|_| failed("the node was not replaced"))
 }
 
