@@ -1,8 +1,9 @@
 //! An instant needs the members that the cluster had then, and no others.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::{Timestamp, doc};
 use headwater_tests::bank::restored::instant;
+use headwater_tests::wire::first_batch;
 use headwater_tests::{Cluster, Headwater, ReplicaSet, Router, TestEnvironment, until};
 
 use crate::setup::{
@@ -136,5 +137,33 @@ async fn a_new_cluster_of_a_newer_version_has_the_compatibility_of_its_source() 
     let upgrade = doc! { "setFeatureCompatibilityVersion": "8.0", "confirm": true };
     new.router().await?.admin(upgrade).await?;
     ensure!(compatibilities(&new).await?.iter().eq(["8.0"]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs four versions of MongoDB"]
+async fn a_restored_primary_shard_without_chunks_knows_that_its_collection_is_sharded() -> Result<()> {
+    for version in ["8.3", "6.0", "7.0", "8.0"] {
+        let env = TestEnvironment::new().await?;
+        let cluster = Cluster::start_with(&env, 2, servers(version)).await?;
+        let mut router = cluster.router().await?;
+        router.create_database("d", "sh0").await?;
+        router.shard_collection("d.c", "k").await?;
+        router.move_chunk("d.c", 0, "sh1").await?;
+        let headwater = protected(&env, &cluster).await?;
+        let at = stored(&headwater, &mut router).await?;
+        headwater.json(&["deployment", "stop", "shop"]).await?;
+        drop(cluster);
+
+        let new = new_cluster(&env, &headwater, version, &at).await.context(version)?;
+        if version != "6.0" {
+            let checked = new
+                .router()
+                .await?
+                .run("admin", doc! { "checkMetadataConsistency": 1 })
+                .await?;
+            ensure!(first_batch(&checked)?.is_empty(), "{version}: {checked}");
+        }
+    }
     Ok(())
 }

@@ -176,8 +176,34 @@ pub async fn new_cluster(env: &TestEnvironment, headwater: &Headwater, version: 
     let mut arguments = vec!["restore", "shop", "--at", at, "--yes"];
     arguments.extend(targets.iter().map(String::as_str));
     headwater.json(&arguments).await?;
+    // A read through a mongos would correct the shards that it reaches.
+    require_current_routing(&new).await?;
     new.start_mongos(env).await?;
     Ok(new)
+}
+
+/// Fails if a shard has cached that a sharded collection is unsharded.
+async fn require_current_routing(cluster: &Cluster) -> Result<()> {
+    let rows = cluster
+        .config()
+        .client()
+        .database("config")
+        .collection::<Document>("collections");
+    // `getShardVersion` shows no metadata of a collection that was only moved.
+    let sharded = doc! { "_id": { "$ne": "config.system.sessions" }, "unsplittable": { "$ne": true } };
+    for name in rows.distinct("_id", sharded).await? {
+        for shard in cluster.shards() {
+            let ask = doc! { "getShardVersion": &name, "fullMetadata": true };
+            let cached = shard.client().database("admin").run_command(ask).await?;
+            let is_unknown = cached.get_str("global").is_ok_and(|version| version == "UNKNOWN");
+            ensure!(
+                is_unknown || !cached.get_document("metadata")?.is_empty(),
+                "{} takes {name} for unsharded",
+                shard.name()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The feature compatibility versions of all members.

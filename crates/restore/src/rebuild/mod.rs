@@ -119,8 +119,10 @@ pub async fn rebuild(
         .left_out
         .extend(copy_parameters(&*old.catalog.config, &all).await?);
     join(new, &members).await?;
-    if members.shards.contains_key(CONFIG_SHARD) {
-        settle::refresh_config_shard(&new.config).await?;
+    // Older servers write shard versions differently. They read the tables at the first request of a mongos.
+    if release(&members.config.version) >= Some((6, 0)) {
+        let shards = members.shards.keys().map(|name| target_of(new, name));
+        settle::refresh_routing(&new.config, &shards.collect::<Result<Vec<_>, _>>()?).await?;
     }
     if members.shards.len() > 1 && release(&members.config.version) >= Some((7, 0)) {
         settle::record_several_shards(new).await?;

@@ -1,7 +1,8 @@
-//! What servers from 7.0 on do themselves when shards are added and collections are sharded by commands, and miss when
-//! the routing tables are written directly. Found by experiments with 7.0.34, 8.0.23 and 8.3.7.
+//! What servers do themselves when shards are added and collections are sharded by commands, and miss when
+//! the routing tables are written directly. Found by experiments with 6.0.16, 7.0.34, 8.0.23 and 8.3.7.
 
 use bson::{Timestamp, doc};
+use futures::future::join_all;
 use headwater_model::Namespace;
 
 use super::NewCluster;
@@ -39,10 +40,10 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadFa
     Ok(())
 }
 
-/// Makes a config shard read the routing tables. It had its identity when its collections were created, so it has cached
-/// that none of them is sharded. The command that flushes this cache needs a right of the servers themselves, but a read
-/// with a newer shard version has the same effect.
-pub(super) async fn refresh_config_shard(config: &Target) -> Result<(), LoadFault> {
+/// Makes the shards read the routing tables. A primary caches that a collection is unsharded when it creates it, and no
+/// mongos corrects a shard that has no chunk of it. The command that flushes this cache needs a right of the servers
+/// themselves, but a read with a newer shard version has the same effect.
+pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Result<(), LoadFault> {
     let find = doc! { "find": "collections", "projection": { "lastmodEpoch": 1, "timestamp": 1 }, "maxTimeMS": 0 };
     let rows = config.listed("config", &find).await;
     for row in rows.map_err(|e| config.fault("find in config.collections", &e))? {
@@ -54,11 +55,14 @@ pub(super) async fn refresh_config_shard(config: &Target) -> Result<(), LoadFaul
         let version =
             doc! { "e": row.get("lastmodEpoch").cloned(), "t": row.get("timestamp").cloned(), "v": without_chunks };
         let read = doc! { "find": &name.coll, "filter": { "_id": { "$in": [] } }, "shardVersion": version };
-        // A shard that has chunks refuses this version, after it has read its own.
-        if let Err(e) = config.try_run(&name.db, &read).await
-            && error_code(&e) != Some(code::STALE_CONFIG)
-        {
-            return Err(config.fault(&format!("find in {name}"), &e));
+        let replies = join_all(shards.iter().map(|shard| shard.try_run(&name.db, &read))).await;
+        for (shard, reply) in shards.iter().zip(replies) {
+            // A shard that has chunks refuses this version, after it has read its own.
+            if let Err(e) = reply
+                && error_code(&e) != Some(code::STALE_CONFIG)
+            {
+                return Err(shard.fault(&format!("find in {name}"), &e));
+            }
         }
     }
     Ok(())
