@@ -1,6 +1,6 @@
 //! Compares the instants of a randomized run with the truth.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
@@ -214,10 +214,18 @@ impl Checks<'_> {
     /// Restores an instant as a new cluster, which must be consistent and go on working.
     pub async fn as_new_cluster(&self, version: &str, at: Timestamp) -> Result<()> {
         let new = new_cluster(self.env, self.headwater, version, &instant(at)).await?;
-        let data = shown(&new.uri(), &NAMES).await?;
-        self.judge(at, &data)?;
         let (_, merged) = restored(self.env, self.headwater, "shop", &instant(at)).await?;
-        ensure!(data == merged, "the new cluster differs from the dump");
+        // Inside a rename to another database, the dump also has the temporary copy.
+        let names: BTreeSet<&str> = merged.keys().map(String::as_str).chain(NAMES).collect();
+        let data = shown(&new.uri(), &Vec::from_iter(names)).await?;
+        self.judge(at, &data)?;
+        ensure!(
+            data == merged,
+            "at {}, the new cluster differs from the dump: {:?} against {:?}",
+            instant(at),
+            outline(&data),
+            outline(&merged)
+        );
         ensure!(compatibilities(&new).await?.len() == 1);
         let mut router = new.router().await?;
         if version != "6.0" {
@@ -236,4 +244,11 @@ impl Checks<'_> {
         }
         Ok(())
     }
+}
+
+/// The name, the number of documents and the indexes of each collection.
+fn outline(data: &Data) -> Vec<String> {
+    data.iter()
+        .map(|(name, contents)| format!("{name} {} {:?}", contents.documents.len(), contents.indexes))
+        .collect()
 }
