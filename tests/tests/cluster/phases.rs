@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::select_all;
 use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::filler_data::{self, Churn};
 use headwater_tests::{LogWatch, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, verification};
@@ -20,13 +21,8 @@ async fn talkative(env: &TestEnvironment) -> Result<ThreeDaemons> {
 
 /// Waits until any daemon logs `message`, and returns its index.
 async fn until_logged(watches: &mut [LogWatch], message: &str) -> Result<usize> {
-    headwater_tests::until(message, || {
-        let seen = watches
-            .iter_mut()
-            .position(|watch| watch.seen().is_ok_and(|text| text.contains(message)));
-        async move { Ok(seen) }
-    })
-    .await
+    let (logged, daemon, _) = select_all(watches.iter_mut().map(|watch| Box::pin(watch.until_logged(message)))).await;
+    logged.map(|()| daemon)
 }
 
 fn watches(trio: &ThreeDaemons) -> Result<Vec<LogWatch>> {
@@ -36,24 +32,22 @@ fn watches(trio: &ThreeDaemons) -> Result<Vec<LogWatch>> {
 }
 
 /// Applies a fault to the daemon that logs `message` first, waits until another one continues, and ends the fault.
-/// Returns watches that begin with the fault, since the next phase may be over before the daemon is back.
 async fn struck(
     trio: &mut ThreeDaemons,
     mut seen: Vec<LogWatch>,
     message: &str,
     strike: fn(usize) -> Fault,
-) -> Result<Vec<LogWatch>> {
+) -> Result<()> {
     let owner = until_logged(&mut seen, message).await?;
     let fault = strike(owner);
     fault.begin(trio).await?;
-    let since = watches(trio)?;
     eprintln!("{message:?}: {fault}");
     trio.until_moved_from(owner)
         .await
         .with_context(|| format!("{message}: {fault}"))?;
     fault.end(trio).await?;
     trio.until_whole().await?;
-    Ok(since)
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,25 +55,31 @@ async fn an_owner_lost_in_any_phase_of_an_initial_sync_is_followed_by_another() 
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;
     filler_data::fill(source.client(), 4000, 12_000).await?;
-    let workload = Workload::start(&source, WorkloadSpec::seeded(31).rate(60)).await?;
     let mut trio = talkative(&env).await?;
-    let mut seen = watches(&trio)?;
     let uri = source.uri();
     trio.commands()
         .json(&["deployment", "add", "default", "--uri", &uri])
         .await?;
-    trio.start_agent(0)?;
-    for (message, strike) in [
+    let faults = [
         ("initial sync: transferring", Fault::DaemonKilled as fn(usize) -> Fault),
         ("initial sync: building", Fault::DaemonFrozen),
         ("initial sync: applying oplog", Fault::Isolated),
         ("initial sync: validating", Fault::DaemonKilled),
-    ] {
-        seen = struck(&mut trio, seen, message, strike).await?;
+    ];
+    // Each fault gets a sync of its own: the successor may finish this one before the lost daemon is back.
+    for (round, (message, strike)) in (0..).zip(faults) {
+        let workload = Workload::start(&source, WorkloadSpec::seeded(31 + round).rate(60)).await?;
+        let seen = watches(&trio)?;
+        match round {
+            0 => trio.start_agent(0)?,
+            _ => drop(trio.commands().json(&["deployment", "resync", "default"]).await?),
+        }
+        struck(&mut trio, seen, message, strike).await?;
+        trio.until_complete().await?;
+        workload.stop().await?;
+        trio.comes_back(&env, &source).await.context(message)?;
     }
-    trio.until_complete().await?;
-    workload.stop().await?;
-    trio.comes_back(&env, &source).await
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
