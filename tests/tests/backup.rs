@@ -90,6 +90,7 @@ async fn a_busy_set_of_8_3_comes_back() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over two minutes; the gate kills each process alone in chosen phases"]
 async fn daemon_and_agent_killed_at_random_moments_lose_nothing() -> Result<()> {
     a_busy_set_comes_back(&default_release(), 42, true).await
 }

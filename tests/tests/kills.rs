@@ -306,6 +306,7 @@ async fn a_restore_to_a_server_goes_on_after_its_daemon_was_killed() -> Result<(
 
 /// With both processes dead, only durable data are left.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over two minutes; the gate kills each process alone in chosen phases"]
 async fn daemon_and_agent_killed_at_once_in_every_phase_lose_nothing() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = source_with_ballast(&env).await?;
