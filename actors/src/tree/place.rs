@@ -47,7 +47,8 @@ pub struct Place {
     pub(super) subject: Subject,
     pub(super) host: Host,
     pub(super) metrics: ActorMetrics,
-    of_node: Metrics,
+    /// Every place of the tree has one reference, so their count is the number of actors.
+    of_node: Arc<Metrics>,
     role: Role,
     standing: Mutex<Standing>,
     /// Why the last step failed, until the actor has ended.
@@ -58,6 +59,10 @@ pub struct Place {
 impl Place {
     /// The place of the root.
     pub(crate) fn new(host: &Host, metrics: &Metrics, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
+        Place::in_tree(host, Arc::new(metrics.clone()), name, role, subject)
+    }
+
+    fn in_tree(host: &Host, metrics: Arc<Metrics>, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
         let now = Instant::now();
         let standing = Standing {
             state: ActorState::Starting,
@@ -72,7 +77,7 @@ impl Place {
             subject,
             host: host.clone(),
             metrics: metrics.of_actor(name),
-            of_node: metrics.clone(),
+            of_node: metrics,
             role,
             standing: Mutex::new(standing),
             fault: Mutex::default(),
@@ -82,11 +87,16 @@ impl Place {
 
     /// A new place below this one. It leaves the tree when it is dropped.
     pub(super) fn add_child(&self, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
-        let child = Place::new(&self.host, &self.of_node, name, role, subject);
+        let child = Place::in_tree(&self.host, self.of_node.clone(), name, role, subject);
         let mut children = self.children.lock();
         children.retain(|child| child.strong_count() > 0);
         children.push(Arc::downgrade(&child));
         child
+    }
+
+    /// See [`Role::longest_pause`].
+    pub(super) fn longest_pause(&self) -> Duration {
+        self.role.longest_pause(Arc::strong_count(&self.of_node))
     }
 
     pub(super) fn enter(&self, state: ActorState) {

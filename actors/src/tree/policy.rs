@@ -17,6 +17,10 @@ const STEADY: Duration = Duration::from_secs(60);
 const FAILURES_MAX: usize = 5;
 /// An actor is heard at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice that, its thread is stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The usual limit of the pause between two steps.
+const SLOW_TIMER: Duration = Duration::from_secs(10);
+/// The steps that all idle actors of a node share, which take about a hundredth of a core.
+const IDLE_STEPS_PER_SECOND: u64 = 200;
 
 /// What an actor is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,16 @@ pub(crate) enum Role {
 }
 
 impl Role {
+    /// The longest pause between two steps on a node with so many actors, and so the longest delay after a lost hint.
+    pub(super) fn longest_pause(self, actors: usize) -> Duration {
+        match self {
+            Role::Vital | Role::Patient => SLOW_TIMER,
+            Role::OfDeployment => {
+                Duration::from_secs(actors as u64 / IDLE_STEPS_PER_SECOND).clamp(SLOW_TIMER, BLOCKED_PAUSE)
+            }
+        }
+    }
+
     /// After this time without any progress, a step is stalled.
     pub(super) fn patience(self) -> Duration {
         match self {

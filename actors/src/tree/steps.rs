@@ -12,9 +12,6 @@ use tokio::time::Instant;
 
 use super::{Place, Role};
 
-/// The longest pause between two steps, and so the longest delay after a lost hint. The actors of 1000 idle deployments take
-/// 700 steps a second for it.
-const SLOW_TIMER: Duration = Duration::from_secs(10);
 /// The pause while background work runs.
 const SOON: Duration = Duration::from_millis(500);
 /// How often a long step is looked at. A trouble must last a minute to count, so this is soon enough to end it.
@@ -137,11 +134,8 @@ impl<W: Work> Steps<W> {
             _ if self.is_woken => Duration::ZERO,
             NextStep::Again => Duration::ZERO,
             NextStep::Soon => SOON,
-            NextStep::After(pause) | NextStep::Retry(pause, _) if pause <= SLOW_TIMER => pause,
-            // Idle actors wake together at a full second, so that their threads wake less often.
-            NextStep::After(_) | NextStep::Retry(..) | NextStep::Idle => {
-                SLOW_TIMER - Duration::from_millis(self.place.host.clock.now_ms().unsigned_abs() % 1000)
-            }
+            NextStep::After(pause) | NextStep::Retry(pause, _) => pause.min(self.place.longest_pause()),
+            NextStep::Idle => self.place.longest_pause(),
         }
     }
 }

@@ -265,3 +265,22 @@ fn a_mailbox_is_bounded_and_answers_during_a_step_and_a_lost_hint_only_delays() 
         assert_eq!(idle.script.steps.load(Ordering::Relaxed), 2);
     });
 }
+
+#[test]
+fn idle_actors_of_deployments_pause_longer_only_while_there_are_many() {
+    async fn steps_in_a_minute<const IS_VITAL: bool>(run: &Run<IS_VITAL>, actors: usize) -> u64 {
+        let place = &run.child.place;
+        let _others = Vec::from_iter((0..actors).map(|_| place.add_child("other", Role::OfDeployment, Subject::Node)));
+        pass(31).await;
+        run.script.steps.store(0, Ordering::Relaxed);
+        pass(60).await;
+        assert_eq!(run.shown(), (ActorState::Idle, 0));
+        run.script.steps.load(Ordering::Relaxed)
+    }
+    paused(async {
+        let run = Run::<false>::of(&[]);
+        assert_eq!(steps_in_a_minute(&run, 7000).await, 2);
+        assert_eq!(steps_in_a_minute(&run, 700).await, 6);
+        assert_eq!(steps_in_a_minute(&Run::<true>::of(&[]), 7000).await, 6);
+    });
+}
