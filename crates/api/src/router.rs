@@ -13,7 +13,6 @@ use headwater_cluster::NodeId;
 use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::server::Server;
@@ -26,10 +25,6 @@ pub(crate) const LONG: Duration = Duration::from_secs(45);
 pub(crate) const COURTESY: Duration = Duration::from_millis(1500);
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
-fn typed<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
-    serde_json::from_value(answer).map_err(Refusal::internal)
-}
-
 /// Sends requests to the node that must answer them.
 pub(crate) struct Router {
     pub ctx: NodeContext,
@@ -39,7 +34,7 @@ pub(crate) struct Router {
 
 impl Router {
     /// Lets this node answer. Answers send requests in turn, and a recursive future needs a named type.
-    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Value, Refusal>> {
+    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Vec<u8>, Refusal>> {
         let own = self.own.upgrade();
         let gone = || Refusal::new(RefusalKind::Unavailable, "this node is shutting down");
         async move { own.ok_or_else(gone)?.answer(question, frame).await }.boxed()
@@ -53,7 +48,7 @@ impl Router {
         patience: Duration,
     ) -> Result<T, Refusal> {
         match id == self.ctx.node {
-            true => typed(self.answer(question, Bytes::new()).await?),
+            true => rpc::decode(self.ctx.node, &self.answer(question, Bytes::new()).await?),
             false => rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await,
         }
     }
@@ -75,7 +70,7 @@ impl Router {
             .ok_or_else(|| not_found("replica set", set))?;
         let (owner, epoch) = (record.node, record.epoch);
         if owner == self.ctx.node {
-            return typed(self.answer(question, frame).await?);
+            return rpc::decode(self.ctx.node, &self.answer(question, frame).await?);
         }
         let mut changes = control.watch();
         let moved = changes.wait_for(|state| state.replica_sets.get(set).is_none_or(|record| record.epoch != epoch));
@@ -97,7 +92,7 @@ impl Router {
         patience: Duration,
     ) -> Result<T, Refusal> {
         match self.ctx.control.is_leader() {
-            true => typed(self.answer(question, Bytes::new()).await?),
+            true => rpc::decode(self.ctx.node, &self.answer(question, Bytes::new()).await?),
             false => self.call_remote_leader(question, patience).await,
         }
     }

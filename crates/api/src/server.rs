@@ -11,7 +11,6 @@ use headwater_host::Serve;
 use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{Accepted, PollReply, PollRequest, Refusal, RefusalKind};
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::Api;
 
@@ -35,7 +34,7 @@ impl Serve for Server {
                 (None, _) => Err(Refusal::new(RefusalKind::Unavailable, "this node is shutting down")),
                 (_, None) => Err(Refusal::new(RefusalKind::Invalid, "this request cannot be read")),
             };
-            serde_json::to_vec(&answer.map_or_else(Answer::Refused, Answer::Done)).unwrap_or_default()
+            answer.unwrap_or_else(|refusal| serde_json::to_vec(&Answer::<()>::Refused(refusal)).unwrap_or_default())
         }
         .boxed()
     }
@@ -51,8 +50,8 @@ impl Server {
         })
     }
 
-    /// Answers a request of another node or of this one.
-    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Value, Refusal> {
+    /// Answers a request of another node or of this one, with an [`Answer`] as JSON.
+    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Vec<u8>, Refusal> {
         let (
             api,
             Node {
@@ -124,6 +123,6 @@ impl Server {
     }
 }
 
-fn value(answer: impl Serialize) -> Result<Value, Refusal> {
-    serde_json::to_value(answer).map_err(Refusal::internal)
+fn value(answer: impl Serialize) -> Result<Vec<u8>, Refusal> {
+    serde_json::to_vec(&Answer::Done(answer)).map_err(Refusal::internal)
 }

@@ -173,7 +173,8 @@ fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, Refusal> {
     Ok([&(json.len() as u32).to_le_bytes()[..], &json[..], frame].concat())
 }
 
-fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, Refusal> {
+/// Reads an [`Answer`].
+pub fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, Refusal> {
     match serde_json::from_slice(answer) {
         Ok(Answer::Done(done)) => Ok(done),
         Ok(Answer::Refused(refusal)) => Err(refusal),
