@@ -11,7 +11,7 @@ use crate::replica_set::ReplicaSetContext;
 impl ReplicaSetContext {
     /// The order for the agent, if there is one.
     pub(crate) fn balancer_order(&self) -> Result<Option<BalancerOrder>, Refusal> {
-        let (state, _) = self.record()?;
+        let state = self.state()?;
         let order = |(step, wanted)| BalancerOrder {
             step,
             request: match wanted {
@@ -25,7 +25,7 @@ impl ReplicaSetContext {
 
     /// Takes the agent's report. One about a step that is over is ignored.
     pub(crate) async fn record_balancer_outcome(&self, report: BalancerReport) -> Result<(), Refusal> {
-        let (state, _) = self.record()?;
+        let state = self.state()?;
         if balancer::wanted(&state, &self.id).is_none_or(|(step, _)| step != report.step) {
             return Ok(());
         }

@@ -22,7 +22,7 @@ impl ReplicaSetContext {
         let tip = stores.oplog.tip().await?;
         let tip = tip.map_or(Ts::ZERO, |tip| tip.after.ts);
         // Read the state again after the tip, so that the decision is based on a state at least as new as the tip.
-        let (state, _) = self.record()?;
+        let state = self.state()?;
         let wanted = checkpoints::wanted_noop(&state, &self.id, tip);
         Ok(wanted.map(|wanted| NoopOrder {
             checkpoint: wanted.checkpoint,

@@ -15,7 +15,7 @@ impl ReplicaSetContext {
     /// Fails only if a retry may help.
     pub async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), Refusal> {
         let name = self.id.deployment();
-        let (state, _) = self.record()?;
+        let state = self.state()?;
         let is_one_of_several = state.sets_of(name).count() > 1;
         let hold = Hold {
             at,
@@ -44,7 +44,7 @@ impl ReplicaSetContext {
 
     /// The last instant before a loss that a hold already covers and that may still go on at `at`.
     pub(crate) fn known_loss(&self, at: Ts) -> Option<Ts> {
-        let (state, _) = self.record().ok()?;
+        let state = self.state().ok()?;
         let holds = &state.holds.get(self.id.deployment())?.all;
         let losses = holds.values().filter(|hold| hold.cause == HoldCause::Loss);
         let is_near = |known: &Ts| *known <= at && at.seconds() - known.seconds() <= self.ctx.tuning.loss.within_s;

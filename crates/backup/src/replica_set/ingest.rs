@@ -22,6 +22,8 @@ use crate::replica_set::{ReplicaSetContext, Stores};
 
 /// How long a report waits for the control state to take the members of the source.
 const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
+/// A frame up to this size, packed and unpacked, is validated in less time than it takes to wake a blocking thread.
+const SMALL_FRAME_BYTES: usize = 1024;
 
 impl ReplicaSetContext {
     /// Answers `open`: what the agent shall send, and from which position on.
@@ -365,11 +367,11 @@ impl ReplicaSetContext {
         Ok((record, stores))
     }
 
-    /// Opens a frame and validates every document in it, on a blocking thread. Malformed or malicious bytes get no
-    /// further than this.
+    /// Opens a frame and validates every document in it. Malformed or malicious bytes get no further than this.
     async fn opened(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, Refusal> {
-        let walked = move || {
-            let frame = Frame::open(kind, bytes).map_err(Refusal::invalid)?;
+        let small = Some(&bytes).filter(|bytes| bytes.len() <= SMALL_FRAME_BYTES);
+        let small = small.and_then(|bytes| Frame::open(kind, bytes.clone()).ok());
+        let walk = |frame: Frame| {
             let payload = frame.payload().map_err(Refusal::invalid)?;
             for document in documents(&payload) {
                 let document = document.map_err(Refusal::invalid)?;
@@ -377,7 +379,13 @@ impl ReplicaSetContext {
             }
             Ok(frame)
         };
-        self.ctx.host.blocking(walked).await
+        match small.filter(|frame| frame.raw_len() <= SMALL_FRAME_BYTES) {
+            Some(frame) => walk(frame),
+            None => {
+                let opened = move || walk(Frame::open(kind, bytes).map_err(Refusal::invalid)?);
+                self.ctx.host.blocking(opened).await
+            }
+        }
     }
 
     /// The newest stored entry of an incarnation.

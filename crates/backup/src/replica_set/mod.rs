@@ -136,7 +136,19 @@ impl ReplicaSetContext {
     /// set under the epoch with which this value was opened.
     pub fn record(&self) -> Result<(Arc<State>, ReplicaSet), Refusal> {
         let state = self.ctx.control.state();
-        let record = state.replica_sets.get(&self.id).cloned();
+        let record = self.record_in(&state)?.clone();
+        Ok((state, record))
+    }
+
+    /// The same without the copy of the record.
+    pub fn state(&self) -> Result<Arc<State>, Refusal> {
+        let state = self.ctx.control.state();
+        self.record_in(&state)?;
+        Ok(state)
+    }
+
+    fn record_in<'a>(&self, state: &'a State) -> Result<&'a ReplicaSet, Refusal> {
+        let record = state.replica_sets.get(&self.id);
         let record = record.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("{} is not known", self.id)))?;
         match self.epoch {
             Some(epoch) if epoch != record.epoch || record.node != self.ctx.node => {
@@ -146,7 +158,7 @@ impl ReplicaSetContext {
                 );
                 Err(Refusal::new(RefusalKind::Unavailable, message))
             }
-            _ => Ok((state, record)),
+            _ => Ok(record),
         }
     }
 

@@ -18,7 +18,7 @@ pub(super) fn refuse_damaged(
     found: &(Vec<Base>, Vec<ContiguousRange>, Incarnation),
 ) -> Result<(), Refusal> {
     let At::Snapshot(id) = at else { return Ok(()) };
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     let is_usable = found.0.iter().any(|base| base.snapshot.as_ref() == Some(id));
     let Some((object, damage)) = state.damage_of(&set.id, id).filter(|_| !is_usable) else {
         return Ok(());

@@ -15,6 +15,7 @@ use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
+use headwater_oplog::entry::{Entry, Op};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
@@ -31,6 +32,10 @@ use crate::tasks::{ddl_in_progress, snapshot};
 /// The most slices that one step applies, so that requests for images never wait long.
 const SLICES_A_STEP: usize = 8;
 
+/// After nothing but no-ops, a recovery image waits this many intervals. An idle server writes one every ten seconds, so a new
+/// owner replays at most 30 small slices, against 300 of a busy one.
+const IDLE_INTERVALS: u64 = 5;
+
 /// The work of the OplogApply child.
 pub struct OplogApplyWork {
     set: Arc<ReplicaSetContext>,
@@ -41,6 +46,8 @@ pub struct OplogApplyWork {
     held: Option<OplogSlice>,
     recovery_image_at: Optime,
     recovery_image_ms: i64,
+    /// Whether the slices since the recovery image had only no-ops.
+    is_idle: bool,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
@@ -60,10 +67,14 @@ pub struct OplogApplyWork {
 /// The pause between two looks for slices that a former owner may still store. It doubles while there are none, since each
 /// look is a request to the store.
 const LOOK_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+/// After so many empty looks the pause is the longest, and new slices are no backlog, but come from the agent…
+const LOOKS_UNTIL_SETTLED: u32 = 5;
+/// …so the next look waits until they stop for longer than the ten seconds between the no-ops of an idle server.
+const AGENT_GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
 async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, Fault> {
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     let is_usable = |id, image| state.is_readable(&set.id, id, image);
     let snapshots = state
         .snapshots_of(&set.id)
@@ -103,6 +114,7 @@ impl OplogApplyWork {
             held: None,
             recovery_image_at: recovery_image.at,
             recovery_image_ms,
+            is_idle: true,
             has_repairs_until: applied,
             oplog: stores.oplog,
             next_look: Instant::now(),
@@ -126,12 +138,13 @@ impl OplogApplyWork {
         self.set.image_published(&written.image);
         drop(written.unsettled);
         self.recovery_image_at = self.head.head.applied();
-        (self.recovery_image_ms, self.is_retry) = (self.set.ctx.now_ms(), false);
+        (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
         Ok(())
     }
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+        self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
@@ -169,8 +182,7 @@ impl OplogApplyWork {
 
     /// How far an open checkpoint lets the head go.
     fn bound(&self) -> Result<ApplyLimit, Fault> {
-        let (state, _) = self.set.record()?;
-        Ok(checkpoints::bound(&state, &self.set.id))
+        Ok(checkpoints::bound(&*self.set.state()?, &self.set.id))
     }
 
     /// The last position that may be applied; `None` for any.
@@ -302,7 +314,7 @@ impl OplogApplyWork {
         if let Some(request) = self.read.take_if(|request| request.at_least <= applied.ts) {
             (request.read)(head);
         }
-        let (state, _) = self.set.record()?;
+        let state = self.set.state()?;
         let may_repair = || {
             matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
                 && self.head.last_image_at < Some(applied)
@@ -376,7 +388,14 @@ impl OplogApplyWork {
         let head = &self.head.head;
         // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
         let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
-        let due_ms = self.recovery_image_ms + self.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
+        // A new image is also what replaces a damaged one, and spares a new owner damaged oplog.
+        let state = self.set.ctx.control.state();
+        let may_wait = self.is_idle
+            && state
+                .integrity_of(&self.set.id)
+                .is_none_or(|known| known.damage.is_empty());
+        let seconds = self.set.ctx.tuning.recovery_image_seconds * if may_wait { IDLE_INTERVALS } else { 1 };
+        let due_ms = self.recovery_image_ms + seconds as i64 * 1000;
         // The image may be what failed, so the head has recovered only once it has written one.
         has_news.then(|| {
             if self.is_retry && is_caught_up {
@@ -404,6 +423,11 @@ impl OplogApplyWork {
         self.next_look = now + self.looks.next_pause();
         Ok(is_found)
     }
+}
+
+/// Whether the entry changes nothing but the position of a head.
+fn is_plain_noop(entry: &[u8]) -> bool {
+    Entry::read(entry).is_ok_and(|entry| entry.op == Op::Noop && entry.ns.is_empty() && entry.filter.is_none())
 }
 
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
@@ -466,6 +490,8 @@ impl Work for OplogApplyWork {
         }
         if pace == NextStep::Idle {
             bound = self.bound()?;
+        } else if self.looks.failures() >= LOOKS_UNTIL_SETTLED {
+            self.next_look = Instant::now() + AGENT_GONE_AFTER;
         }
         if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
             pace = self.write_checkpoint_image(&id, attempt, at).await?.unwrap_or(pace);
@@ -511,3 +537,6 @@ impl Work for OplogApplyWork {
         Some(self.set.block_gauge())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -216,7 +216,7 @@ struct Affected {
 async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, Fault> {
     let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
     let mut survey = Survey::new(blocks, |id| if lost.contains(&id) { Known::Lost } else { Known::Whole });
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     let is_restored = |restore: &Restore| restore.state == RestoreState::Running && restore.uses.contains_key(&set.id);
     let mut affected = Affected {
         is_unsure: state.restores.values().any(is_restored) || checkpoints::images(&state, &set.id).is_some(),
@@ -293,7 +293,7 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
             tracing::trace!(target: "mark", "integrity: a reader met what is repaired by now");
             continue;
         }
-        let (state, _) = set.record()?;
+        let state = set.state()?;
         let known = state.integrity_of(&set.id);
         if known.is_some_and(|known| known.damage.contains_key(&pack)) {
             continue;

@@ -134,7 +134,7 @@ impl Run {
 
     /// The present control state.
     pub fn state(&self) -> Result<Arc<State>, Fault> {
-        let (state, _) = self.set.record()?;
+        let state = self.set.state()?;
         Ok(state)
     }
 

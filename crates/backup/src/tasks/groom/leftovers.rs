@@ -72,7 +72,7 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
         let listed = listed(set).await?;
         let on_their_way = set.recent_images();
         let left_over = || -> Result<Vec<ImageName>, Fault> {
-            let (state, _) = set.record()?;
+            let state = set.state()?;
             Ok(plan(&listed, &known(&state, &set.id), &on_their_way))
         };
         if !left_over()?.is_empty() {

@@ -102,7 +102,7 @@ enum HeadSeen {
 }
 
 async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, Fault> {
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     let deployment = state.deployments.get(set.id.deployment());
     if !deployment.is_some_and(|deployment| deployment.active) {
         // The task that had the head may not have noticed yet that the deployment was stopped.
@@ -133,7 +133,7 @@ async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> R
     // List the store first, then read the control state. An image that is published in between is then in one of the
     // two, or younger than the count.
     let mut images: BTreeSet<_> = listed(set).await?;
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     images.extend(known(&state, &set.id));
     let blocks = blocks(set);
     for (incarnation, name) in images {

@@ -207,7 +207,7 @@ fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> 
 
 /// The names under which differences are recorded as damage.
 fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, Fault> {
-    let (state, _) = set.record()?;
+    let state = set.state()?;
     let damage = state.integrity_of(&set.id).into_iter().flat_map(|known| &known.damage);
     let damage = damage.filter(|(_, damage)| damage.kind == DamageKind::Source);
     Ok(damage.map(|(object, _)| object.clone()).collect())
