@@ -46,7 +46,7 @@ enum Chore {
         /// Such as `licenses bans sources`, which need no network.
         checks: Vec<String>,
     },
-    /// Runs the simulation on many seeds; without a range, on those that every change must pass.
+    /// Runs the simulation on many seeds; without a range, on the standard 200.
     Sim {
         /// Seeds, as `A..B`.
         #[arg(long, conflicts_with = "hours")]
@@ -128,8 +128,8 @@ enum Chore {
         /// The most deployments; a quarter and a half of them are measured too.
         #[arg(default_value_t = 1000)]
         deployments: u32,
-        /// How long each size is watched; 60 includes a recovery image of every deployment.
-        #[arg(long, default_value_t = 20)]
+        /// How long the most deployments are watched; 300 includes a recovery image and a comparison of definitions of each.
+        #[arg(long, default_value_t = 300)]
         seconds: u32,
         /// Measures the build that tests use: slower, but already compiled.
         #[arg(long)]

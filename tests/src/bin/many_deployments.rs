@@ -15,17 +15,23 @@ use tokio::time::{Instant, sleep};
 const ADDED_AT_ONCE: usize = 32;
 /// How long all initial syncs may take: several times what they need on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(900);
+/// How long the smaller numbers are watched: two periods of the server's no-op.
+const BRIEF_SECONDS: u32 = 20;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let argument = |place, default: u32| std::env::args().nth(place).map_or(Ok(default), |text| text.parse());
     let most = argument(1, 1000).context("a number of deployments")?;
-    let seconds = argument(2, 20).context("a number of seconds")?;
+    let seconds = argument(2, 300).context("a number of seconds")?;
     ensure!(most >= 4 && seconds > 0, "it takes at least 4 deployments and 1 second");
     // The mongod inherits the limit.
     headwater_host::real::raise_open_files();
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    // Every five minutes the shared server would log the sessions of all streams, and every stream would back them all up.
+    let spec = ReplicaSetSpec::single()
+        .not_replayable()
+        .parameter("disableLogicalSessionCacheRefresh", true);
+    let source = env.replica_set(spec).await?;
     let orders = source.client().database("shop").collection("orders");
     orders.insert_many((0..100).map(|id| doc! { "_id": id })).await?;
     let mut headwater = env.headwater()?;
@@ -51,6 +57,11 @@ async fn main() -> Result<()> {
             sleep(Duration::from_secs(2)).await;
         }
         let took = began.elapsed().as_secs();
+        let seconds = if count == most {
+            seconds
+        } else {
+            seconds.min(BRIEF_SECONDS)
+        };
         let (agent, daemon) = tokio::try_join!(usage(agent, seconds), usage(daemon, seconds))?;
         let connections = connections(&source).await? - own_connections;
         println!("| {count} | {took} s | {agent} | {daemon} | {connections} |");
