@@ -15,7 +15,6 @@ use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
-use headwater_oplog::entry::{Entry, Op};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
@@ -32,10 +31,6 @@ use crate::tasks::{ddl_in_progress, snapshot};
 /// The most slices that one step applies, so that requests for images never wait long.
 const SLICES_A_STEP: usize = 8;
 
-/// After nothing but no-ops, a recovery image waits this many intervals. An idle server writes one every ten seconds, so a new
-/// owner replays at most 30 small slices, against 300 of a busy one.
-const IDLE_INTERVALS: u64 = 5;
-
 /// The work of the OplogApply child.
 pub struct OplogApplyWork {
     set: Arc<ReplicaSetContext>,
@@ -46,8 +41,6 @@ pub struct OplogApplyWork {
     held: Option<OplogSlice>,
     recovery_image_at: Optime,
     recovery_image_ms: i64,
-    /// Whether the slices since the recovery image had only no-ops.
-    is_idle: bool,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
@@ -114,7 +107,6 @@ impl OplogApplyWork {
             held: None,
             recovery_image_at: recovery_image.at,
             recovery_image_ms,
-            is_idle: true,
             has_repairs_until: applied,
             oplog: stores.oplog,
             next_look: Instant::now(),
@@ -138,13 +130,12 @@ impl OplogApplyWork {
         self.set.image_published(&written.image);
         drop(written.unsettled);
         self.recovery_image_at = self.head.head.applied();
-        (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
+        (self.recovery_image_ms, self.is_retry) = (self.set.ctx.now_ms(), false);
         Ok(())
     }
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
-        self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
@@ -388,14 +379,8 @@ impl OplogApplyWork {
         let head = &self.head.head;
         // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
         let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
-        // A new image is also what replaces a damaged one, and spares a new owner damaged oplog.
-        let state = self.set.ctx.control.state();
-        let may_wait = self.is_idle
-            && state
-                .integrity_of(&self.set.id)
-                .is_none_or(|known| known.damage.is_empty());
-        let seconds = self.set.ctx.tuning.recovery_image_seconds * if may_wait { IDLE_INTERVALS } else { 1 };
-        let due_ms = self.recovery_image_ms + seconds as i64 * 1000;
+        // No-ops count as news too, since snapshots age by the position of this image.
+        let due_ms = self.recovery_image_ms + self.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
         // The image may be what failed, so the head has recovered only once it has written one.
         has_news.then(|| {
             if self.is_retry && is_caught_up {
@@ -423,11 +408,6 @@ impl OplogApplyWork {
         self.next_look = now + self.looks.next_pause();
         Ok(is_found)
     }
-}
-
-/// Whether the entry changes nothing but the position of a head.
-fn is_plain_noop(entry: &[u8]) -> bool {
-    Entry::read(entry).is_ok_and(|entry| entry.op == Op::Noop && entry.ns.is_empty() && entry.filter.is_none())
 }
 
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
@@ -537,6 +517,3 @@ impl Work for OplogApplyWork {
         Some(self.set.block_gauge())
     }
 }
-
-#[cfg(test)]
-mod tests;
