@@ -73,7 +73,13 @@ impl Catalog {
         for definition in split(definitions)? {
             let definition = RawDocument::from_bytes(&definition)?;
             if let Some(name) = definition.get_str("_id").ok().and_then(Namespace::parse) {
-                let view = self.view(&name, definition)?;
+                let view = Entry {
+                    kind: Kind::View,
+                    options: without(definition, &["_id"])?,
+                    indexes: Vec::new(),
+                    count: 0,
+                    size: 0,
+                };
                 self.entries.entry(name).or_insert(view);
             } else if let Some(name) = definition.get_str("ns").ok().and_then(Namespace::parse) {
                 let indexes = definition.get_array("indexes")?.into_iter();
@@ -86,6 +92,7 @@ impl Catalog {
                     count: definition.get_i64("count")?,
                     size: definition.get_i64("size")?,
                 };
+                self.add_series(&name, &collection)?;
                 self.entries.insert(name, collection);
             } else {
                 self.excluded
@@ -95,28 +102,26 @@ impl Catalog {
         Ok(())
     }
 
-    fn view(&self, name: &Namespace, definition: &RawDocument) -> Result<Entry> {
-        let buckets = Namespace::new(&name.db, format!("system.buckets.{}", name.coll));
-        let (kind, options, indexes) = match self.entries.get(&buckets) {
-            Some(of_buckets) => {
-                let options = without(&of_buckets.options, &["validator", "clusteredIndex"])?;
-                let series = options.get_document("timeseries").ok();
-                let indexes = of_buckets
-                    .indexes
-                    .iter()
-                    .filter_map(|index| series_index(index, series?))
-                    .collect();
-                (Kind::Series(buckets), options, indexes)
-            }
-            None => (Kind::View, without(definition, &["_id"])?, Vec::new()),
+    /// Adds the time series if the collection holds its buckets. It lacks its view in the middle of a create or drop, and
+    /// mongodump would leave such buckets out.
+    fn add_series(&mut self, name: &Namespace, buckets: &Entry) -> Result<()> {
+        let series = buckets.options.get_document("timeseries").ok();
+        let Some((coll, series)) = name.coll.strip_prefix("system.buckets.").zip(series) else {
+            return Ok(());
         };
-        Ok(Entry {
-            kind,
-            options,
-            indexes,
+        let entry = Entry {
+            kind: Kind::Series(name.clone()),
+            options: without(&buckets.options, &["validator", "clusteredIndex"])?,
+            indexes: buckets
+                .indexes
+                .iter()
+                .filter_map(|index| series_index(index, series))
+                .collect(),
             count: 0,
             size: 0,
-        })
+        };
+        self.entries.entry(Namespace::new(&name.db, coll)).or_insert(entry);
+        Ok(())
     }
 
     /// The entries of one database, by their names in it.
@@ -233,4 +238,32 @@ fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocument
     let mut listed = bson::doc! { "v": index.get("v")?, "key": key };
     listed.extend(index);
     listed.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_are_a_time_series_even_without_their_view() {
+        let mut catalog = Catalog {
+            at: Position { t: 0, i: 0 },
+            version: String::new(),
+            remarks: Vec::new(),
+            entries: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+        };
+        let buckets = rawdoc! {
+            "ns": "shop.system.buckets.weather", "uuid": bson::Binary::from(bson::Uuid::from_bytes([7; 16])),
+            "options": { "clusteredIndex": true, "timeseries": { "timeField": "t" } },
+            "indexes": [], "count": 1_i64, "size": 1_i64,
+        };
+        let view = rawdoc! { "_id": "shop.weather", "viewOn": "system.buckets.weather", "pipeline": [] };
+        for definition in [buckets, view] {
+            assert!(catalog.add(definition.into_bytes().into()).is_ok());
+            let series = &catalog.entries[&Namespace::new("shop", "weather")];
+            assert!(matches!(series.kind, Kind::Series(_)));
+            assert_eq!(series.options, rawdoc! { "timeseries": { "timeField": "t" } });
+        }
+    }
 }
