@@ -128,7 +128,7 @@ enum Chore {
         /// The most deployments; a quarter and a half of them are measured too.
         #[arg(default_value_t = 1000)]
         deployments: u32,
-        /// How long the most deployments are watched; 300 includes a recovery image and a comparison of definitions of each.
+        /// How long the most deployments are watched; 300 includes a comparison of the definitions of each.
         #[arg(long, default_value_t = 300)]
         seconds: u32,
         /// Measures the build that tests use: slower, but already compiled.

@@ -19,7 +19,7 @@ const FAILURES_MAX: usize = 5;
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of the pause between two steps.
 const SLOW_TIMER: Duration = Duration::from_secs(10);
-/// The steps that all idle actors of a node share, which take about a hundredth of a core.
+/// The steps that all idle actors of a node share. At this rate, the 7000 of 1000 deployments get the longest pause.
 const IDLE_STEPS_PER_SECOND: u64 = 200;
 
 /// What an actor is for.

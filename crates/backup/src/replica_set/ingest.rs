@@ -22,7 +22,7 @@ use crate::replica_set::{ReplicaSetContext, Stores};
 
 /// How long a report waits for the control state to take the members of the source.
 const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
-/// A frame up to this size, packed and unpacked, is validated in less time than it takes to wake a blocking thread.
+/// A frame up to this size, packed and unpacked, is validated without a blocking thread: an idle source's no-op fits.
 const SMALL_FRAME_BYTES: usize = 1024;
 
 impl ReplicaSetContext {

@@ -378,8 +378,8 @@ impl OplogApplyWork {
     fn recovery_image_in_ms(&self, is_caught_up: bool) -> Option<i64> {
         let head = &self.head.head;
         // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
-        let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
         // No-ops count as news too, since snapshots age by the position of this image.
+        let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
         let due_ms = self.recovery_image_ms + self.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
         // The image may be what failed, so the head has recovered only once it has written one.
         has_news.then(|| {
