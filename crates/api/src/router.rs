@@ -40,6 +40,10 @@ impl Router {
         async move { own.ok_or_else(gone)?.answer(question, frame).await }.boxed()
     }
 
+    async fn call_self<T: DeserializeOwned>(&self, question: PeerRequest, frame: Bytes) -> Result<T, Refusal> {
+        rpc::decode(self.ctx.node, &self.answer(question, frame).await?)
+    }
+
     /// Sends a request to a node, which may be this one.
     pub async fn call_node<T: DeserializeOwned>(
         &self,
@@ -48,7 +52,7 @@ impl Router {
         patience: Duration,
     ) -> Result<T, Refusal> {
         match id == self.ctx.node {
-            true => rpc::decode(self.ctx.node, &self.answer(question, Bytes::new()).await?),
+            true => self.call_self(question, Bytes::new()).await,
             false => rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await,
         }
     }
@@ -70,7 +74,7 @@ impl Router {
             .ok_or_else(|| not_found("replica set", set))?;
         let (owner, epoch) = (record.node, record.epoch);
         if owner == self.ctx.node {
-            return rpc::decode(self.ctx.node, &self.answer(question, frame).await?);
+            return self.call_self(question, frame).await;
         }
         let mut changes = control.watch();
         let moved = changes.wait_for(|state| state.replica_sets.get(set).is_none_or(|record| record.epoch != epoch));
@@ -92,7 +96,7 @@ impl Router {
         patience: Duration,
     ) -> Result<T, Refusal> {
         match self.ctx.control.is_leader() {
-            true => rpc::decode(self.ctx.node, &self.answer(question, Bytes::new()).await?),
+            true => self.call_self(question, Bytes::new()).await,
             false => self.call_remote_leader(question, patience).await,
         }
     }
