@@ -98,7 +98,7 @@ impl Running {
             // A child that works on the head of another incarnation must end before its successor begins.
             self.children.clear();
             tracing::trace!(target: "mark", "actor: children stopped for a new incarnation");
-            owned.set.live_status.forget_incarnation();
+            owned.set.live_status.forget_report();
             self.incarnation = record.incarnation;
         }
         let wanted = wanted(record.phase, is_active);

@@ -346,7 +346,7 @@ impl StatusViews {
         let state = self.ctx.control.state();
         let (_, record) = set.record()?;
         // Before the tip, so that the head is never shown ahead of it.
-        let applied = set.live_status.applied();
+        let applied = set.live_status.applied(record.incarnation);
         let stores = set.stores(record.incarnation).await;
         // An oplog whose end is damaged can be read, but nobody knows its tip.
         let oplog_range = oplog_range(set, &state, record.incarnation).await?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headwater_model::{Epoch, Optime, limits};
+use headwater_model::{Epoch, Incarnation, Optime, limits};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamFault};
 use headwater_protocol::comparison::CompareOrder;
@@ -65,7 +65,7 @@ const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Default)]
 struct Inner {
     report: AgentReport,
-    applied: Option<Optime>,
+    applied: Option<(Incarnation, Optime)>,
     memtable_bytes: usize,
     /// Since when changes have met no document, and the text that says so.
     missing: Option<(Instant, String)>,
@@ -118,10 +118,10 @@ impl LiveStatus {
         inner.report = report;
     }
 
-    /// Forgets the last report, and how far the head was: another incarnation begins.
-    pub fn forget_incarnation(&self) {
-        let mut inner = self.lock();
-        (inner.report, inner.applied) = (AgentReport::default(), None);
+    /// Forgets the last report: another incarnation has begun. The shard stays, since the agent may have opened its stream already.
+    pub fn forget_report(&self) {
+        let report = &mut self.lock().report;
+        report.shard = std::mem::take(report).shard;
     }
 
     /// Records which shard the source says it is.
@@ -152,13 +152,15 @@ impl LiveStatus {
     }
 
     /// Records how far the head is.
-    pub fn set_applied(&self, applied: Optime) {
-        self.lock().applied = Some(applied);
+    pub fn set_applied(&self, incarnation: Incarnation, applied: Optime) {
+        self.lock().applied = Some((incarnation, applied));
     }
 
-    /// How far the head is.
-    pub fn applied(&self) -> Option<Optime> {
-        self.lock().applied
+    /// How far the head of this incarnation is. That of the former one works until its supervisor hears of the change.
+    pub fn applied(&self, incarnation: Incarnation) -> Option<Optime> {
+        self.lock()
+            .applied
+            .and_then(|(of, at)| (of == incarnation).then_some(at))
     }
 
     /// Records how many bytes of changes the head holds in memory.

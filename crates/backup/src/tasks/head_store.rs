@@ -24,7 +24,7 @@ const CAPPED_SLACK_PERCENT: u64 = 50;
 /// A head with its background work.
 pub struct HeadStore {
     set: Arc<ReplicaSetContext>,
-    incarnation: Incarnation,
+    pub(super) incarnation: Incarnation,
     _alive: OwnedMutexGuard<()>,
     /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes` within
     /// its budget.

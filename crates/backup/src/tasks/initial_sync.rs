@@ -158,7 +158,7 @@ impl SyncWork {
             };
             apply_slice(head, &slice, Some(until))?;
             head.flush_if_needed().await?;
-            self.set.live_status.set_applied(head.head.applied());
+            self.set.live_status.set_applied(self.incarnation, head.head.applied());
         }
         Ok(true)
     }

@@ -96,7 +96,7 @@ impl OplogApplyWork {
         let mut head = open_head(&set, &recovery_image).await?;
         let watch = SourceWatch::new(set.clone(), &mut head.head);
         let applied = head.head.applied();
-        set.live_status.set_applied(applied);
+        set.live_status.set_applied(head.incarnation, applied);
         let reader = stores.oplog.read(applied);
         let recovery_image_ms = set.ctx.host.clock.now_ms();
         Ok(OplogApplyWork {
@@ -147,7 +147,7 @@ impl OplogApplyWork {
             Ok(()) if known.is_some_and(|after| applied > after) => None,
             _ => return outcome,
         };
-        let (set, incarnation, epoch) = (self.set.id.clone(), record.incarnation, record.epoch);
+        let (set, incarnation, epoch) = (self.set.id.clone(), self.head.incarnation, record.epoch);
         let recorded = submit(
             &self.set.ctx.control,
             Command::SetHeadStop {
@@ -482,7 +482,7 @@ impl Work for OplogApplyWork {
             pace = NextStep::Again;
         }
         let applied = self.head.head.applied();
-        self.set.live_status.set_applied(applied);
+        self.set.live_status.set_applied(self.head.incarnation, applied);
         self.head.flush_if_needed().await?;
         self.report_missing();
         self.recover_filter().await?;
@@ -517,3 +517,6 @@ impl Work for OplogApplyWork {
         Some(self.set.block_gauge())
     }
 }
+
+#[cfg(test)]
+mod tests;
