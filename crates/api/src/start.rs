@@ -153,7 +153,9 @@ pub async fn start(
             async move { status.survey(&status.ctx.control.state(), None).await.sights(&status) }.boxed()
         }),
     };
-    if control.is_leader() && control.voters().len() == 1 {
+    // Only a node without peers can register before it serves. Counting voters would not show that: in the middle of a change
+    // of the members, the only voter already needs the answer of the next one.
+    if control.is_leader() && control.members().len() == 1 {
         let joined = node.member.join(&duties).await;
         joined.map_err(|refusal| StartError::Rejected(refusal.message))?;
     }
