@@ -278,7 +278,7 @@ mod tests {
     async fn of_two_copies_of_a_small_collection_only_that_of_the_ending_agent_counts() {
         for (count, small_slices, documents) in [(5, 0, 1), (5, 1, 5), (0, 1, 0)] {
             let set = registered().await;
-            raise_level(&set).await;
+            raise_level(&set, headwater_cluster::Level::SECOND).await;
             set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
             let small = SyncSliceHeader {
                 collection: SMALL_COLLECTIONS,

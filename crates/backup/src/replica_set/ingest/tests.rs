@@ -124,12 +124,12 @@ pub(crate) fn leaves(header: SyncSliceHeader) -> Bytes {
     .unwrap()
 }
 
-pub(crate) async fn raise_level(set: &ReplicaSetContext) {
+pub(crate) async fn raise_level(set: &ReplicaSetContext, level: Level) {
     let (cluster, nodes) = ("test".to_owned(), Default::default());
     submit(&set.ctx.control, Command::BeginCluster { cluster, nodes })
         .await
         .unwrap();
-    let (level, nodes) = (Level(2), set.ctx.control.state().nodes.keys().copied().collect());
+    let nodes = set.ctx.control.state().nodes.keys().copied().collect();
     submit(&set.ctx.control, Command::RaiseLevel { level, nodes })
         .await
         .unwrap();
@@ -142,7 +142,7 @@ async fn leaves_are_taken_once_every_daemon_can_read_them_and_stored_once() {
     let (slice, packs) = (leaves(header(&set)), || set.repository.blocks().stats().packs);
     let refusal = set.sync_slice(slice.clone()).await.unwrap_err();
     assert_eq!((refusal.kind, packs()), (RefusalKind::Conflict, 0));
-    raise_level(&set).await;
+    raise_level(&set, Level::SECOND).await;
     for _ in 0..2 {
         set.sync_slice(slice.clone()).await.unwrap();
         assert_eq!(packs(), 1);

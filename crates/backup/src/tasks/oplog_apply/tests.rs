@@ -12,11 +12,7 @@ use crate::tasks::initial_sync::SyncWork;
 
 async fn after_initial_sync() -> OplogApplyWork {
     let set = registered().await;
-    raise_level(&set).await;
-    let (level, nodes) = (Level::THIRD, set.ctx.control.state().nodes.keys().copied().collect());
-    submit(&set.ctx.control, Command::RaiseLevel { level, nodes })
-        .await
-        .unwrap();
+    raise_level(&set, Level::THIRD).await;
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
     set.sync_slice(slice(&set)).await.unwrap();
     let end = SyncEnd {
