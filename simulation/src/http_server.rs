@@ -72,6 +72,7 @@ impl SimulatedServer {
                 }
                 answer
             } else if request.path.ends_with("/oplog") {
+                door.oracle.oplog_slice_received(&body);
                 let answer = door.oplog(from, request).await;
                 if let Some(ack) = door.promises(&answer).and_then(|ack| serde_json::from_slice(ack).ok()) {
                     door.oracle.oplog_slice_acknowledged(&body, &ack);

@@ -93,7 +93,7 @@ fn the_standard_seeds_pass_and_reach_every_fault_and_rare_branch() {
 }
 
 /// Mutants. Each must be found within so many seeds, counted from 0.
-const MUTANTS: [(Mutant, u64); 30] = [
+const MUTANTS: [(Mutant, u64); 29] = [
     (Mutant::DiskForgetsFlush, 16),
     (Mutant::DiskOfYesterday, 16),
     (Mutant::ListForgetsLast, 4),
@@ -121,7 +121,6 @@ const MUTANTS: [(Mutant, u64); 30] = [
     (Mutant::SnapshotVanishes, 2),
     (Mutant::RotUnnoticed, 8),
     (Mutant::VoteForgotten, 4),
-    (Mutant::MemtableUnbounded, 12),
     (Mutant::LevelRaisedEarly, 12),
     (Mutant::ShownAsProtected, 14),
 ];
@@ -136,14 +135,18 @@ const MUTANTS_OF_CLUSTERS: [(Mutant, u64); 6] = [
     (Mutant::MergedWithOrphans, 12),
 ];
 
+/// Mutants that faults hide: the large slice after an outage raises the memory that a head may use.
+const MUTANTS_WITHOUT_FAULTS: [(Mutant, u64); 1] = [(Mutant::MemtableUnbounded, 16)];
+
 /// Mutants that show only if writes take effect late. Each must be found within so many seeds that have such writes.
 const MUTANTS_OF_LATE_WRITES: [(Mutant, u64); 1] = [(Mutant::StoreOverwrites, 16)];
 
 #[test]
 #[ignore = "takes three minutes on every core"]
 fn every_mutant_is_found() {
-    let finds = |bug: Mutant, seed: u64| {
+    let finds = |bug: Mutant, seed: u64, mode: Mode| {
         let options = Options {
+            mode,
             mutant: Some(bug),
             ..SWARM
         };
@@ -152,17 +155,19 @@ fn every_mutant_is_found() {
     let all = |_: u64| true;
     let with_cluster = |seed: u64| ClusterDraw::of(seed).is_some();
     let with_late_writes = |seed: u64| Draw::of(seed, Mode::Swarm).store.late > 0;
-    let missed_among = |mutants: &[(Mutant, u64)], counts: &(dyn Fn(u64) -> bool + Sync)| -> Vec<(Mutant, u64)> {
-        let is_missed = |(bug, within): &(Mutant, u64)| {
-            let seeds = (0..).filter(|seed| counts(*seed));
-            !seeds.take(*within as usize).any(|seed| finds(*bug, seed))
+    let missed_among =
+        |mutants: &[(Mutant, u64)], mode: Mode, counts: &(dyn Fn(u64) -> bool + Sync)| -> Vec<(Mutant, u64)> {
+            let is_missed = |(bug, within): &(Mutant, u64)| {
+                let seeds = (0..).filter(|seed| counts(*seed));
+                !seeds.take(*within as usize).any(|seed| finds(*bug, seed, mode))
+            };
+            let missed = in_parallel(mutants, |mutant| is_missed(mutant).then_some(*mutant));
+            missed.into_iter().flatten().collect()
         };
-        let missed = in_parallel(mutants, |mutant| is_missed(mutant).then_some(*mutant));
-        missed.into_iter().flatten().collect()
-    };
-    let mut missed = missed_among(&MUTANTS, &all);
-    missed.extend(missed_among(&MUTANTS_OF_CLUSTERS, &with_cluster));
-    missed.extend(missed_among(&MUTANTS_OF_LATE_WRITES, &with_late_writes));
+    let mut missed = missed_among(&MUTANTS, Mode::Swarm, &all);
+    missed.extend(missed_among(&MUTANTS_OF_CLUSTERS, Mode::Swarm, &with_cluster));
+    missed.extend(missed_among(&MUTANTS_OF_LATE_WRITES, Mode::Swarm, &with_late_writes));
+    missed.extend(missed_among(&MUTANTS_WITHOUT_FAULTS, Mode::Lite, &all));
     assert!(missed.is_empty(), "the oracles do not see {missed:?}");
 }
 

@@ -40,13 +40,18 @@ pub enum Lost {
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     tips: BTreeMap<(ReplicaSetId, Incarnation), Optime>,
-    /// The stored bytes of the largest oplog slice.
-    pub largest: usize,
 }
 
 impl Acknowledged {
-    /// Judges the acknowledgement of an oplog slice before it is sent.
-    pub fn oplog(&mut self, store: &Store, bytes: &Bytes, ack: &OplogAck) -> Result<(), Lost> {
+    /// Judges the acknowledgement of an oplog slice before it is sent. A daemon may forward one so late that the slice has
+    /// `expired` meanwhile.
+    pub fn oplog(
+        &mut self,
+        store: &Store,
+        bytes: &Bytes,
+        ack: &OplogAck,
+        expired: &BTreeMap<(ReplicaSetId, Incarnation), Optime>,
+    ) -> Result<(), Lost> {
         let frame = Frame::open(FrameKind::OplogSlice, bytes.clone()).ok();
         let header = frame.and_then(|frame| frame.header::<OplogSliceHeader>().ok());
         let Some(header) = header else {
@@ -54,17 +59,14 @@ impl Acknowledged {
                 what: "oplog slice that cannot be read".to_owned(),
             });
         };
-        if !store.holds(bytes) {
+        let oplog = (header.replica_set, header.incarnation);
+        if expired.get(&oplog).is_none_or(|start| *start < header.last) && !store.holds(bytes) {
             return Err(Lost::NotDurable {
                 what: format!("oplog slice from {} to {}", header.first, header.last),
             });
         }
-        let tip = self
-            .tips
-            .entry((header.replica_set, header.incarnation))
-            .or_insert(Optime::ZERO);
+        let tip = self.tips.entry(oplog).or_insert(Optime::ZERO);
         *tip = (*tip).max(header.last).max(ack.tip);
-        self.largest = self.largest.max(bytes.len());
         Ok(())
     }
 

@@ -2,14 +2,17 @@
 //!
 //! Bytes of request bodies in progress are not checked; the service's reader limits them.
 
+use bytes::Bytes;
 use headwater_cluster::{RaftFigures, RestoreState, State};
 use headwater_model::limits;
+use headwater_protocol::frame::{Frame, FrameKind};
+use headwater_protocol::slices::OplogSliceHeader;
 
 /// The memory for the changes of a usual slice. Recovery images flush even a memtable without a bound, so a much larger
 /// allowance would hide that.
 const SLICE_BYTES: usize = 48 << 10;
-/// The slice after an outage can be larger. It is compressed, so its changes may take so many times its stored size.
-const EXPANSION: usize = 3;
+/// The memory that a change takes beside its own bytes: its record, and its node in a tree.
+const CHANGE_BYTES: usize = 320;
 
 /// A limit that was exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,15 +64,21 @@ pub fn figures(figures: RaftFigures) -> Result<(), LimitExceeded> {
     within("commands that wait", waiting, limits::CONTROL_MAILBOX_CAPACITY)
 }
 
+/// The most memory that the changes of an oplog slice take. The slice after an outage is much larger than a usual one.
+pub fn memory_of(slice: &Bytes) -> Option<usize> {
+    let frame = Frame::open(FrameKind::OplogSlice, slice.clone()).ok()?;
+    Some(frame.raw_len() + CHANGE_BYTES * frame.header::<OplogSliceHeader>().ok()?.count as usize)
+}
+
 /// Judges the memory of heads, according to the metrics of a daemon. The limit is twice their budget, plus the changes of one
-/// slice, which has `largest_slice` stored bytes at most.
+/// slice, which take `largest_slice` bytes at most.
 pub fn memory(metrics: &str, budget: usize, largest_slice: usize) -> Result<(), LimitExceeded> {
     let memtables = metrics
         .lines()
         .filter(|line| line.starts_with("headwater_memtable_bytes{"));
     let bytes = memtables.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
     let most = bytes.fold(0.0, f64::max) as usize;
-    let slice = SLICE_BYTES.max(EXPANSION * largest_slice);
+    let slice = SLICE_BYTES.max(largest_slice);
     within("bytes of changes in memory", most, 2 * budget + slice)
 }
 
@@ -91,7 +100,7 @@ mod tests {
         let metrics =
             format!("# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{{replica_set=\"rs0\"}} {most}\n");
         assert_eq!(memory(&metrics, 50_000, 0), Ok(()));
-        assert_eq!(memory(&metrics, 0, most.div_ceil(EXPANSION)), Ok(()));
+        assert_eq!(memory(&metrics, 0, most), Ok(()));
         assert_eq!(memory(&metrics, 49_999, 0).map_err(|beyond| beyond.count), Err(most));
         assert_eq!(within("nodes", 3, 3), Ok(()));
         assert!(within("nodes", 4, 3).is_err());

@@ -226,6 +226,8 @@ struct Inner {
     catalog: catalog::Catalog,
     checkpoints: checkpoint::Checkpoints,
     shown: shown::Shown,
+    /// See [`limits::memory_of`].
+    largest_slice: usize,
     has_diverged: bool,
     violation: Option<Violation>,
 }
@@ -240,6 +242,7 @@ impl Oracle {
                 catalog: catalog::Catalog::default(),
                 checkpoints: checkpoint::Checkpoints::default(),
                 shown: shown::Shown::default(),
+                largest_slice: 0,
                 has_diverged: false,
                 violation: None,
             })),
@@ -296,9 +299,15 @@ impl Oracle {
         }
     }
 
+    /// Records the size of an oplog slice. A head may apply it even if it is never acknowledged.
+    pub fn oplog_slice_received(&self, frame: &Bytes) {
+        let largest = &mut self.inner.borrow_mut().largest_slice;
+        *largest = limits::memory_of(frame).unwrap_or(0).max(*largest);
+    }
+
     /// Judges the acknowledgement of an oplog slice before it is sent.
     pub fn oplog_slice_acknowledged(&self, frame: &Bytes, ack: &OplogAck) {
-        self.judge(|inner, store| inner.acknowledged.oplog(store, frame, ack));
+        self.judge(|inner, store| inner.acknowledged.oplog(store, frame, ack, &inner.catalog.oplog_starts));
     }
 
     /// Judges the acknowledgement of a sync slice before it is sent.
@@ -347,7 +356,7 @@ impl Oracle {
 
     /// Judges the metrics of a daemon whose heads have a memory budget of so many bytes.
     pub fn metrics(&self, metrics: &str, budget: usize) {
-        self.judge(|inner, _| limits::memory(metrics, budget, inner.acknowledged.largest));
+        self.judge(|inner, _| limits::memory(metrics, budget, inner.largest_slice));
     }
 
     /// Whether a replica set has an ended incarnation.
