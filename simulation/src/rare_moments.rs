@@ -16,6 +16,10 @@ use crate::{members, run, user_actions};
 
 /// Within this time a daemon notices that it is alone, and a new leader finishes an open change of the members.
 const SETTLES_WITHIN: Duration = Duration::from_secs(40);
+/// A stall that causes more lag than the oracle of the status tolerates.
+const STALL: Duration = Duration::from_secs(28);
+/// An agent reports several times within this time.
+const REPORTS_WITHIN: Duration = Duration::from_secs(2);
 /// Less than a message takes.
 const MOMENT: Duration = Duration::from_millis(1);
 
@@ -30,6 +34,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     let mut rng = world.parts.rng("rare moments");
     world.heal();
     world.faults.set(true);
+    crash_the_founder_while_it_adds_a_voter(world, &mut rng).await?;
     for daemon in &world.daemons {
         if let Some(process) = &daemon.borrow().process {
             process.actor_faults.lock().panics = Some(("sync", 2, 1));
@@ -37,6 +42,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     }
     store_drill::protect(world).await?;
     elect_within_a_transaction(world, &mut rng);
+    delay_the_last_report(world).await;
     world.heal();
     run::converge(world).await.map_or(Ok(()), Err)?;
     cut_power_while_members_change(world, &mut rng).await?;
@@ -44,6 +50,44 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     restore_without_a_majority(world, &mut rng).await?;
     run::converge(world).await.map_or(Ok(()), Err)?;
     run::rest(world).await
+}
+
+async fn crash_the_founder_while_it_adds_a_voter(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
+    until_half_changed(world, 1).await?;
+    let mut founder = world.daemons[0].borrow_mut();
+    founder.kill(rng.next_u64());
+    founder.boot(&world.parts);
+    Ok(())
+}
+
+/// Waits until the first of the two entries of a change of the members is durable on so many daemons.
+async fn until_half_changed(world: &World, daemons: usize) -> Result<(), Violation> {
+    let changing = || {
+        let all = world.daemons.iter();
+        all.filter(|one| raft::ends_in_joint_consensus(&one.borrow().disk))
+            .count()
+    };
+    let half_changed = async {
+        while changing() < daemons {
+            sleep(MOMENT).await;
+        }
+    };
+    timeout(SETTLES_WITHIN, half_changed)
+        .await
+        .map_err(|_| failed("the members did not change"))
+}
+
+/// The agents' daemon stands still with a report, and they send no newer one before it wakes. The first time it owns the replica
+/// set, and the second time it has to forward the report.
+async fn delay_the_last_report(world: &World) {
+    for daemon in [&world.daemons[0]; 2] {
+        daemon.borrow().process.iter().for_each(|process| process.pause(STALL));
+        sleep(REPORTS_WITHIN).await;
+        for agent in &world.agents {
+            agent.borrow().process.iter().for_each(|process| process.pause(STALL));
+        }
+        sleep(SETTLES_WITHIN).await;
+    }
 }
 
 /// The new primary has the first entry of a transaction, but not its last.
@@ -64,20 +108,9 @@ fn elect_within_a_transaction(world: &World, rng: &mut StdRng) {
 async fn cut_power_while_members_change(world: &World, rng: &mut StdRng) -> Result<(), Violation> {
     let chosen = members::one_of_a_whole_cluster(world, rng).await;
     let (at, node) = chosen.ok_or_else(|| failed("the cluster is not whole"))?;
-    let changing = || {
-        let daemons = world.daemons.iter();
-        daemons
-            .filter(|one| raft::ends_in_joint_consensus(&one.borrow().disk))
-            .count()
-    };
-    let half_changed = async {
-        while changing() < 2 {
-            sleep(MOMENT).await;
-        }
-    };
     tokio::select! {
         biased;
-        ended = timeout(SETTLES_WITHIN, half_changed) => ended.map_err(|_| failed("the members did not change"))?,
+        ended = until_half_changed(world, 2) => ended?,
         () = members::take_out(world, 0, node) => return Err(failed("the members changed unseen")),
     }
     for daemon in &world.daemons {

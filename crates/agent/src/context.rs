@@ -110,10 +110,14 @@ impl StreamState {
 }
 
 impl Status {
-    /// The status of a stream that was just opened.
-    pub(crate) fn with(stalls: Stalls) -> Status {
+    /// The status of a stream that was just opened. The service may have taken long since the source was `heard` at `last`.
+    pub(crate) fn opened(stalls: Stalls, last: Optime, heard: Instant) -> Status {
         Status {
-            state: Mutex::default(),
+            state: Mutex::new(StreamState {
+                source_last: Some(last),
+                source_heard: Some(heard),
+                ..StreamState::default()
+            }),
             stalls,
         }
     }

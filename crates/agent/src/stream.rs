@@ -124,6 +124,7 @@ impl Stream {
         if let Some(fault) = privileges::check(&node).await? {
             return Err(StreamError::Fault(fault));
         }
+        let heard = tokio::time::Instant::now();
         let (request, reply) = self.open(&set, &node).await?;
         let known = self.known.replace((set.clone(), reply.incarnation));
         if known != self.known || reply.sync.is_none() {
@@ -140,11 +141,10 @@ impl Stream {
             server_version: request.server_version,
             sends_leaves: reply.level > 1,
             sends_stretches: reply.level > 2,
-            status: Status::with(self.stalls.clone()),
+            status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
             rate: self.rate.clone(),
             filter: reply.filter.clone(),
         };
-        ctx.status.source_at(request.oplog_last);
         hold(Arc::new(ctx), reply).await
     }
 

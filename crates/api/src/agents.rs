@@ -14,12 +14,14 @@ use headwater_backup::base::source_guard;
 use headwater_backup::base::submit::submit;
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::node::sharding;
+use headwater_backup::replica_set::health;
 use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{
     DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind,
 };
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::router::Router;
 use crate::router::{LONG, SHORT};
@@ -107,12 +109,23 @@ impl Ingest {
         if let PeerRequest::Open(_, request) = &call {
             self.register(set, request).await?;
         }
+        if matches!(call, PeerRequest::Poll(..)) && self.would_forward_late(set) {
+            let message = "this node stood still, so the report may be outdated; send a new one";
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
         let patience = match call {
             PeerRequest::Open(..) | PeerRequest::Poll(..) => SHORT,
             // The others bring data.
             _ => LONG,
         };
         self.router.call_owner(set, call, frame, patience).await
+    }
+
+    /// An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
+    fn would_forward_late(&self, set: &ReplicaSetId) -> bool {
+        let waited = self.peers.sightings().earliest_arrival(Instant::now()).elapsed();
+        let owner = || Some(self.ctx.control.state().replica_sets.get(set)?.node);
+        waited > health::REPORTS_WITHIN && owner() != Some(self.ctx.node)
     }
 
     /// Checks the source of a stream that an agent opens, and registers its replica set if it is new.

@@ -18,7 +18,7 @@ const SILENT: Duration = Duration::from_secs(30);
 /// Agents find a daemon that was just started within seconds.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 /// Silence up to this is the usual pause between two reports, and does not count as lag.
-const REPORTS_WITHIN: Duration = Duration::from_secs(5);
+pub const REPORTS_WITHIN: Duration = Duration::from_secs(5);
 /// Work that has failed for less than this usually recovers by itself.
 const HINDERED_FOR: Duration = Duration::from_secs(60);
 /// The lag from which a backup counts as behind at the latest, in seconds. A burst of writes at the source is stored within less.
