@@ -11,13 +11,14 @@ use futures::future::join_all;
 use headwater_backup::base::error::not_found;
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::node::sharding;
+use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::health::{self, HealthInputs};
 use headwater_backup::replica_set::live_status::AgentReport;
 use headwater_backup::restores::oplog_range;
 use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State};
-use headwater_model::{BackupState, DeploymentName, ReplicaSetId, server_version};
+use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
 use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::locks::LocksView;
@@ -132,6 +133,18 @@ fn add_agent_fault(status: &mut ReplicaSetStatus, unopened: &[Condition], now_ms
     (status.state, status.troubles) = (Some(health.state), health.troubles);
 }
 
+/// The stored oplog. `None` if its end is damaged: it can still be read, but nobody knows its tip.
+async fn range_to_tip(
+    set: &ReplicaSetContext,
+    state: &State,
+    incarnation: Incarnation,
+) -> Result<Option<ContiguousRange>, Refusal> {
+    match set.stores(incarnation).await {
+        Err(StoreError::Damaged { .. }) => Ok(None),
+        _ => oplog_range(set, state, incarnation).await,
+    }
+}
+
 impl StatusViews {
     /// Collects the state of all deployments, or of one.
     pub(crate) async fn survey(&self, state: &State, only: Option<&DeploymentName>) -> Survey {
@@ -227,7 +240,7 @@ impl StatusViews {
         {
             Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
-                let read = async { oplog_range(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
+                let read = async { range_to_tip(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
                 let oplog_range = match timeout(STORE_PATIENCE, read).await {
                     Ok(Ok(range)) => range,
                     // Neither a missing master key nor a store that does not answer may hide the state of all others.
@@ -347,10 +360,7 @@ impl StatusViews {
         let (_, record) = set.record()?;
         // Before the tip, so that the head is never shown ahead of it.
         let applied = set.live_status.applied(record.incarnation);
-        let stores = set.stores(record.incarnation).await;
-        // An oplog whose end is damaged can be read, but nobody knows its tip.
-        let oplog_range = oplog_range(set, &state, record.incarnation).await?;
-        let oplog_range = oplog_range.filter(|_| !matches!(stores, Err(StoreError::Damaged { .. })));
+        let oplog_range = range_to_tip(set, &state, record.incarnation).await?;
         let mut report = set.live_status.last_report();
         if let Some(read) = report.received {
             let arrived = Some(self.peers.sightings().earliest_arrival(read));
@@ -403,12 +413,13 @@ impl StatusViews {
         let hinders = working.min().map(|condition| condition.reason.clone());
         let at_once = facts.trouble.as_ref().map(|(_, text)| text.clone());
         let health = health::of(conditions, facts.is_complete, facts.now_ms);
-        let oplog = match stores {
-            Ok(stores) => stores.oplog.range().map(|(start, tip)| {
+        let oplog = match oplog_range {
+            Some(_) => set.stores(record.incarnation).await.ok().and_then(|stores| {
+                let (start, tip) = stores.oplog.range()?;
                 let (_, bytes) = stores.oplog.slices_between(start, tip);
-                (start, tip, bytes)
+                Some((start, tip, bytes))
             }),
-            Err(_) => None,
+            None => None,
         };
         Ok(ReplicaSetStatus {
             role: sharding::role(&state, id, &report),
