@@ -10,6 +10,7 @@ pub mod error;
 pub mod machine;
 pub mod metrics;
 pub mod needs;
+pub(crate) mod oplog_gaps;
 pub(crate) mod outlines;
 pub mod readers;
 pub mod scratch_space;

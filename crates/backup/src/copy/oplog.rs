@@ -10,6 +10,8 @@ use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
 use headwater_store::repository::Repository;
 
+use crate::base::oplog_gaps::gaps;
+
 /// The result of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transfer {
@@ -141,11 +143,9 @@ pub async fn trim(copy: &Repository, published: &State, now_ms: i64) -> Result<(
     if let Some(floor) = retention::oplog_floor(published, set, present).filter(|_| oplog.range().is_some()) {
         oplog.trim(floor).await?;
     }
-    for (after, until) in retention::plan(published, set, now_ms)
-        .unwrap_or_default()
-        .oplog_unneeded
-    {
-        oplog.trim_between(after, until).await?;
+    let plan = retention::plan(published, set, now_ms).unwrap_or_default();
+    for gap in gaps(published, set, &oplog, &plan.oplog_unneeded) {
+        oplog.trim_between(gap.deleted_after, gap.until).await?;
     }
     Ok(())
 }

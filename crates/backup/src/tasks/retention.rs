@@ -19,6 +19,7 @@ use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
 use tokio::time::Instant;
 
+use crate::base::oplog_gaps::{Gap, gaps};
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
 use crate::replica_set::ReplicaSetContext;
@@ -148,20 +149,18 @@ impl RetentionWork {
             ..self.set.ctx.tuning.merge
         };
         while oplog.merge_small(merge).await?.slices > 0 {}
-        self.trim_after_holds(record, &oplog, &plan.oplog_unneeded).await
+        let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
+        self.trim_after_holds(record, &oplog, gaps).await
     }
 
     /// Removes the oplog between what holds protect and what the point-in-time window needs.
-    async fn trim_after_holds(
-        &self,
-        record: &ReplicaSet,
-        oplog: &OplogStore,
-        unneeded: &[(Optime, Optime)],
-    ) -> Result<(), Fault> {
-        let removable = unneeded
-            .iter()
-            .filter_map(|(after, until)| oplog.removable_between(*after, *until));
-        for (after, until) in removable {
+    async fn trim_after_holds(&self, record: &ReplicaSet, oplog: &OplogStore, gaps: Vec<Gap>) -> Result<(), Fault> {
+        for Gap {
+            after,
+            deleted_after,
+            until,
+        } in gaps
+        {
             let command = Command::TrimOplogBetween {
                 set: self.set.id.clone(),
                 incarnation: record.incarnation,
@@ -171,7 +170,7 @@ impl RetentionWork {
                 now_ms: self.now_ms(),
             };
             if self.submit(command).await? {
-                oplog.trim_between(after, until).await?;
+                oplog.trim_between(deleted_after, until).await?;
                 tracing::info!(%after, %until, "the oplog between a hold and the point-in-time window was removed");
             }
         }
