@@ -78,6 +78,7 @@ impl Node {
         let members = Members::new(raft.clone(), host.clone(), id, &settings);
         let task = Proposer {
             raft,
+            state: state.clone(),
             mailbox,
             host: host.clone(),
             settings,
@@ -176,6 +177,7 @@ pub(crate) fn leader_without_quorum(metrics: &Metrics, patience_ms: u64) -> bool
 /// The task that submits commands to Raft.
 struct Proposer {
     raft: Raft,
+    state: watch::Receiver<Arc<State>>,
     mailbox: mpsc::Receiver<ProposerMessage>,
     host: Host,
     settings: Settings,
@@ -238,6 +240,9 @@ impl Proposer {
 
     /// Writes one entry with this command and all waiting ones that fit.
     async fn submit(&mut self, command: Command, (bytes, format): (usize, u8), answer: ReplySender) {
+        if let Some(rejection) = self.reject_stale_raise(&command).await.transpose() {
+            return drop(answer.send(rejection));
+        }
         let mut commands = vec![command];
         let mut askers = vec![answer];
         let mut total = bytes;
@@ -276,6 +281,20 @@ impl Proposer {
                 .into_iter()
                 .for_each(|asker| drop(asker.send(Err(error.clone())))),
         }
+    }
+
+    /// Rejects a raise of the level before it enters the log: an old node that joined meanwhile could not read that entry,
+    /// though it has no effect.
+    async fn reject_stale_raise(&self, command: &Command) -> Result<Option<(Response, u64)>, ControlError> {
+        if !matches!(command, Command::RaiseLevel { .. }) || !leads(&self.raft.metrics()) {
+            return Ok(None);
+        }
+        let last = self.raft.metrics().borrow().last_log_index;
+        let wait = self.raft.wait(Some(self.settings.submit_timeout));
+        let applied = wait.applied_index_at_least(last, "before a raise of the level").await;
+        applied.map_err(|_| ControlError::Unknown)?;
+        let response = crate::apply(&mut State::clone(&self.state.borrow()), command);
+        Ok(response.is_refused().then(|| (response, last.unwrap_or_default())))
     }
 
     async fn write(&self, commands: Vec<Command>) -> Result<(Vec<Response>, u64), ControlError> {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
+use headwater_cluster::levels::Level;
 use headwater_cluster::{Command, Control, ControlError, NodeId, Response, Settings, State, codec};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::real::SledKv;
@@ -38,6 +39,23 @@ async fn a_fresh_member_leads_at_once_and_shows_what_it_acknowledged() {
     watch.changed().await.unwrap();
     let refused = member.control.submit(Command::RemoveKey { id: key(8) }).await.unwrap();
     assert!(refused.is_refused(), "a refusal is an answer");
+}
+
+#[tokio::test]
+async fn a_raise_of_the_level_that_a_joining_node_overtook_stays_out_of_the_log() {
+    let disk = MemoryDisk::new();
+    let member = start(&disk, NODE, Settings::single(NODE)).await.unwrap();
+    let submit = async |command| member.control.submit(command).await.unwrap();
+    let (cluster, nodes) = ("c".to_owned(), [(NODE, "h1:1".to_owned())].into());
+    submit(Command::BeginCluster { cluster, nodes }).await;
+    let entries = disk.durable().len();
+    let (address, level, nodes) = ("h2:1".to_owned(), Level::OWN, [NODE].into());
+    let (added, raised) = tokio::join!(
+        submit(Command::AddNode { token: 7, address }),
+        submit(Command::RaiseLevel { level, nodes })
+    );
+    assert!(!added.is_refused() && raised.is_refused());
+    assert_eq!(disk.durable().len(), entries + 1);
 }
 
 #[tokio::test]
