@@ -15,6 +15,7 @@ use crate::ports::free_port;
 use crate::process::{Process, log_tail};
 use crate::until;
 
+const SNAPSHOT_INTERVAL: &str = "HEADWATER_SNAPSHOTS_INTERVAL";
 const DELETION_DELAY: &str = "HEADWATER_STORE_DELETION_DELAY";
 
 /// A daemon, an agent, and commands for them. Dropping it kills the processes.
@@ -71,6 +72,8 @@ impl Headwater {
                 ("HEADWATER_ALERTS_FREE_SPACE".to_owned(), "0%".to_owned()),
                 // No test can wait a week for the effect of a deletion.
                 (DELETION_DELAY.to_owned(), "0s".to_owned()),
+                // The schedule follows the time of day, and would add a snapshot to whichever test runs then.
+                (SNAPSHOT_INTERVAL.to_owned(), "52w".to_owned()),
             ],
             store: None,
             ca_file: None,
@@ -87,6 +90,11 @@ impl Headwater {
     /// Lets deletions wait in the trash; an empty text gives the product's default.
     pub fn with_deletion_delay(self, delay: &str) -> Headwater {
         self.with_env(DELETION_DELAY, delay)
+    }
+
+    /// Schedules snapshots; an empty text leaves the interval to the settings file, or the product's default.
+    pub fn with_snapshot_interval(self, interval: &str) -> Headwater {
+        self.with_env(SNAPSHOT_INTERVAL, interval)
     }
 
     /// Turns on TLS: daemons use `certificate`, and everything trusts the authorities in `ca_file`.

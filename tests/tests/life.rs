@@ -14,7 +14,7 @@ use serde_json::Value;
 async fn backed_up(env: &TestEnvironment, count: i32, random: &mut StdRng) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     rewrite(&source, 0, count, random).await?;
-    let mut headwater = env.headwater()?.with_env("HEADWATER_SNAPSHOTS_INTERVAL", "12h");
+    let mut headwater = env.headwater()?;
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
     until_stored(&headwater, source.mark("begun").await?).await?;
@@ -134,6 +134,8 @@ async fn a_snapshot_goes_when_its_time_is_over_unless_it_is_kept() -> Result<()>
     let env = TestEnvironment::new().await?;
     let mut random = StdRng::seed_from_u64(5);
     let (source, headwater) = backed_up(&env, 100, &mut random).await?;
+    // In this zone that was an hour ago, so no scheduled snapshot becomes the last good one for half an hour.
+    let reference = jiff::Timestamp::now().strftime("%H:%M").to_string();
     let set = [
         "schedule",
         "set",
@@ -151,13 +153,13 @@ async fn a_snapshot_goes_when_its_time_is_over_unless_it_is_kept() -> Result<()>
         "--interval",
         "90m",
         "--reference",
-        "04:30",
+        &reference,
         "--zone",
         "+01:00",
     ];
     let shown = headwater.json(&set).await?;
     ensure!(
-        shown.get("reference").and_then(Value::as_str) == Some("04:30"),
+        shown.get("reference").and_then(Value::as_str) == Some(&reference),
         "{shown}"
     );
     let next = shown.get("next").and_then(Value::as_array).context("no times")?;

@@ -12,7 +12,7 @@ async fn backed_up(env: &TestEnvironment) -> Result<(ReplicaSet, Headwater)> {
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");
     shop.insert_many((0..10).map(|id| doc! { "_id": id })).await?;
-    let mut headwater = env.headwater()?.with_env("HEADWATER_SNAPSHOTS_INTERVAL", "1m");
+    let mut headwater = env.headwater()?.with_snapshot_interval("1m");
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
     until_stored(&headwater, source.mark("begun").await?).await?;

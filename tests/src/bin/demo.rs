@@ -29,7 +29,7 @@ async fn main() -> Result<()> {
 
     announce("Three daemons become one cluster, with one store; an agent reads the replica set.");
     println!("    headwater daemon --init …\n    headwater daemon --join …\n    headwater daemon --join …");
-    let mut trio = ThreeDaemons::start(env.headwater()?, 3).await?;
+    let mut trio = ThreeDaemons::start(env.headwater()?.with_snapshot_interval(""), 3).await?;
     trio.commands()
         .json(&["deployment", "add", "shop", "--uri", &source.uri()])
         .await?;

@@ -57,7 +57,7 @@ impl Live {
         let unused = TcpSocket::new_v4()?;
         unused.bind("127.0.0.1:0".parse()?)?;
 
-        let headwater = env.headwater()?;
+        let headwater = env.headwater()?.with_snapshot_interval("");
         let made = headwater.run(["key", "new", "first"]).await?;
         ensure!(made.stdout.starts_with("first "), "{made:?}");
         let (keys, settings) = (env.path().join("master.keys"), env.path().join("headwater.yaml"));

@@ -31,10 +31,7 @@ type Probe = (Ts, (u64, i64));
 /// Generates the oplog, and reads it from both stores.
 pub async fn measure(scale: f64) -> Result<()> {
     let (env, bucket) = (TestEnvironment::new().await?, DistantBucket::start(LATENCY).await?);
-    let mut headwater = env
-        .headwater()?
-        .with_env("HEADWATER_SNAPSHOTS_INTERVAL", "52w")
-        .with_env("HEADWATER_ALERTS_AGENT_DOWN", "1d");
+    let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_AGENT_DOWN", "1d");
     headwater.start_daemon().await?;
     let seconds = (SECONDS * scale) as u32 / LOOKUPS * LOOKUPS;
     let (probes, entries) = (
