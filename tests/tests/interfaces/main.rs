@@ -158,9 +158,6 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
         of_shop,
         step("a_second_deployment", operating::a_second_deployment(&live))
     )?;
-
-    // An agent counts as down after ten seconds. Meanwhile come the tests that need none.
-    live.headwater.agent()?.stop().await?;
     step("archives", restoring::into_directories_and_archives(&live)).await?;
     step("into_a_server", restoring::into_a_server(&live)).await?;
     let target = live.target.uri();
@@ -173,6 +170,9 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     step("schedule_and_space", backups::schedule_and_space(&live)).await?;
     let metrics = step("metrics", asking::metrics(&live)).await?;
     released::require("metrics", "Metrics, with type and labels", &metrics)?;
+
+    // An agent counts as down after ten seconds. Meanwhile come the tests that need none.
+    live.headwater.agent()?.stop().await?;
     step("followed_and_cancelled", restoring::followed_and_cancelled(&live)).await?;
     step("resumed", restoring::resumed(&live)).await?;
     step("options_by_http", restoring::options_by_http(&live)).await?;
