@@ -111,6 +111,7 @@ async fn wrong_keys_and_hostile_bodies_are_refused_and_the_service_goes_on() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the gate shows each state"]
 async fn an_unreachable_source_is_reported_and_backed_up_again_when_it_is_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
@@ -153,6 +154,7 @@ async fn an_unreachable_source_is_reported_and_backed_up_again_when_it_is_back()
 
 /// A member is started as a standalone for maintenance, on its usual port. The driver then removes it from its list.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
 async fn a_member_that_was_no_member_for_a_moment_is_taken_up_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;

@@ -52,6 +52,7 @@ async fn on_s3() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; the gate tests the store alone through elections"]
 async fn on_a_mongodb_set_that_elects_and_cannot_be_its_own_source() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let backing = ReplicaSetSpec::three().not_replayable();
@@ -93,6 +94,7 @@ async fn refuses_its_old_store(headwater: &mut Headwater, why: &str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute"]
 async fn stores_are_moved_under_load_and_the_old_ones_are_not_used_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
     env.expect_error("the store is no longer in use");

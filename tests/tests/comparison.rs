@@ -10,6 +10,7 @@ use mongodb::options::ReadConcern;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; the gate has the hold, and a simulated repair"]
 async fn a_source_that_was_changed_past_its_oplog_is_noticed_and_copied_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
@@ -156,6 +157,7 @@ async fn what_only_secondaries_have_lost_stays_in_the_backup() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the simulation compares under load too"]
 async fn writes_of_every_kind_are_no_difference() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;

@@ -250,6 +250,7 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the gate has webhooks without TLS"]
 async fn a_webhook_by_tls_hears_of_alerts_once_its_certificate_is_believed() -> Result<()> {
     let env = TestEnvironment::new().await?;
     env.expect_error("failed to verify TLS certificate");

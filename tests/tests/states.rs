@@ -101,6 +101,7 @@ fn is_private(folder: &Path) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; the gate shows the other states"]
 async fn a_backup_that_does_not_keep_up_is_behind() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;

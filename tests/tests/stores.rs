@@ -161,6 +161,7 @@ async fn a_request_whose_connection_is_reset_is_repeated() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats what every test on MinIO does once"]
 async fn a_healthy_minio_opens_every_time() -> Result<()> {
     let service = S3::start().await?;
     for number in 0..200 {
@@ -172,6 +173,7 @@ async fn a_healthy_minio_opens_every_time() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a timeout"]
 async fn a_write_without_an_answer_is_found_by_its_own_repetition() -> Result<()> {
     let service = S3::start().await?;
     let lost = |request: &Request| match request.method == "PUT" && request.target.contains("lost") {
@@ -292,6 +294,7 @@ async fn a_mongodb_store_works_through_elections_of_its_set() -> Result<()> {
 
 /// The driver retries none of the commands that prepare a store.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats an election for every command"]
 async fn a_mongodb_store_opens_whichever_command_an_election_interrupts() -> Result<()> {
     const INTERRUPTED_BY_ELECTION: i32 = 11602;
     let env = TestEnvironment::new().await?;
@@ -370,6 +373,7 @@ async fn a_sweep_beside_a_commit_leaves_the_bytes_of_the_object_alone() -> Resul
 
 /// Services with the interface of S3 may lack a request, or need more than others.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats the tests of S3 for other services"]
 async fn services_with_habits_of_their_own_are_used_all_the_same() -> Result<()> {
     let service = S3::start().await?;
     let used = async |options: &str, habit: fn(&Request) -> Mishap| -> Result<()> {

@@ -15,7 +15,7 @@ pub enum Tier {
     /// Tests of the crates, drills of the simulation, and the main paths on genuine servers.
     #[value(alias = "1")]
     First,
-    /// The other end-to-end tests, 50 simulated seeds, and the console; needs Chromium and Node.
+    /// The other end-to-end tests, 20 simulated seeds, and the console; needs Chromium and Node.
     #[value(alias = "2")]
     Second,
     /// The tests that are marked as ignored, and the large sizes of tests that scale; needs root, Node, zsh and fish.

@@ -54,6 +54,7 @@ async fn the_owner_killed_another_goes_on_within_seconds() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the gate has a rolling update on Kubernetes"]
 async fn all_three_are_restarted_one_after_the_other_without_a_gap() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = quiet_source(&env).await?;

@@ -47,6 +47,7 @@ async fn an_owner_or_leader_that_is_isolated_in_either_direction_blocks_nothing(
 /// Lost answers, and two of three daemons that do not reach each other. The roles may stay as they are, but the work must
 /// continue.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; the gate isolates an owner and a leader"]
 async fn what_does_not_reach_its_asker_or_only_goes_around_stops_nothing() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = quiet_source(&env).await?;

@@ -51,6 +51,7 @@ async fn struck(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes; the gate kills a single daemon in these phases"]
 async fn an_owner_lost_in_any_phase_of_an_initial_sync_is_followed_by_another() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

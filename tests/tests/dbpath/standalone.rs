@@ -165,6 +165,7 @@ async fn a_part_comes_from_the_store(mut case: Case, release: &str) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test for a data directory"]
 async fn generated_definitions_come_back_in_a_directory() -> Result<()> {
     let (case, mut rng) = (Case::new().await?, StdRng::seed_from_u64(1));
     define(case.source.client(), &mut rng, 0, 40, Kinds::All).await?;

@@ -155,6 +155,7 @@ async fn run(version: &'static str, has_config_shard: bool, is_long: bool, seeds
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "restores every step; the gate restores a checkpoint within a resharding"]
 async fn every_step_of_drops_renames_and_a_resharding_is_whole() -> Result<()> {
     run("8.0", false, false, 0..1).await
 }

@@ -57,6 +57,7 @@ async fn until_open(source: &ReplicaSet, names: &[&str]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
 async fn collections_that_go_elsewhere_under_the_cursor_that_reads_them_come_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

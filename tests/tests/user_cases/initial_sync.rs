@@ -61,6 +61,7 @@ async fn a_scan_that_always_fails_is_named_in_the_status_and_in_an_alert() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a timeout"]
 async fn a_secondary_that_stands_still_is_passed_over() -> Result<()> {
     let case = Case::new().await?;
     let secondary = case.add_member(doc! { "priority": 0, "votes": 0 }).await?;

@@ -217,6 +217,7 @@ async fn a_cluster_of_7_0_comes_back() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes over a minute; the gate restores a cluster with its own config servers"]
 async fn a_cluster_of_8_0_comes_back_with_its_config_shard() -> Result<()> {
     a_cluster_comes_back("8.0", true).await
 }

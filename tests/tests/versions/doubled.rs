@@ -147,6 +147,7 @@ async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
 async fn an_upgrade_to_an_unknown_version_is_marked_and_its_unknown_entries_are_stored() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = Double::before(env.replica_set(single("8.0")).await?, None).await?;

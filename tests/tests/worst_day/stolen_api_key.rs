@@ -16,6 +16,7 @@ fn fields(list: &Value, name: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on a sharded cluster"]
 async fn a_sharded_cluster_returns_after_the_worst_that_an_administrator_can_do() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let target = env.replica_set(ReplicaSetSpec::single().not_replayable());

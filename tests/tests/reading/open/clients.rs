@@ -137,6 +137,7 @@ async fn dump(env: &TestEnvironment, uri: &str) -> Result<BTreeMap<String, (Valu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
 async fn the_dump_of_an_opened_instant_equals_that_of_its_restore() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let (source, headwater) = backed_up(&env).await?;

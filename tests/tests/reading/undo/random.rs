@@ -36,6 +36,7 @@ async fn random_mistakes_are_taken_back() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "repeats a test on a sharded cluster"]
 async fn random_mistakes_are_taken_back_through_a_mongos() -> Result<()> {
     on_a_cluster(25).await
 }
