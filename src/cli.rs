@@ -52,7 +52,6 @@ mod verify;
 mod waiting;
 
 use std::ffi::OsString;
-use std::future::Future;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -63,6 +62,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 
 use crate::output::Format;
+use crate::runtime::on_runtime;
 use global::Global;
 
 const EXAMPLES: &str = "\
@@ -318,13 +318,6 @@ fn read<C>(
         Some(store) => on_runtime(store.run(format, async |client| run(command, client, format).await)),
         None => ask(global, command, run),
     }
-}
-
-fn on_runtime(work: impl Future<Output = Outcome>) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| Failure::new(Exit::Failed, format!("cannot start threads: {e}")))?;
-    // The engine's actors run only inside an actix system.
-    actix_rt::System::with_tokio_rt(|| runtime).block_on(work)
 }
 
 fn completions(shell: clap_complete::Shell) -> Outcome {

@@ -14,6 +14,7 @@ mod owner;
 mod recover;
 mod recovery_kit;
 mod restore_point;
+mod runtime;
 mod signals;
 mod systemd;
 

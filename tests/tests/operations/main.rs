@@ -12,6 +12,7 @@ mod kubernetes;
 mod manual;
 mod monitoring;
 mod recovery_kit;
+mod stopping;
 mod support;
 mod systemd;
 mod way_back;

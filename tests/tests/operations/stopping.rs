@@ -1,0 +1,34 @@
+//! A process that is asked to stop ends cleanly, whatever it is doing.
+
+use anyhow::{Result, ensure};
+use headwater_tests::{ReplicaSetSpec, TestEnvironment, until};
+
+/// Each stream has a cursor, which the driver kills in a task of its own while the runtime ends.
+const STREAMS: usize = 16;
+/// About one stop in four meets that race, so thirty hardly ever miss it.
+const STOPS: usize = 30;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_agent_stops_without_a_panic_in_its_log() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    for number in 0..STREAMS {
+        let body = serde_json::json!({ "name": format!("shop-{number}"), "uri": source.uri() });
+        let added = headwater.json_by_http("POST /api/v1/deployments", "admin.key", Some(&body));
+        added.await?;
+    }
+    let log = headwater.log("agent");
+    let count = |text| std::fs::read_to_string(&log).map(|log| log.matches(text).count());
+    let mut opened = 0;
+    for _ in 0..STOPS {
+        headwater.start_agent().await?;
+        let all_are_open = || async { Ok((count("stream opened")? >= opened + STREAMS).then_some(())) };
+        until("open streams", all_are_open).await?;
+        ensure!(headwater.agent()?.stop().await?.success());
+        opened = count("stream opened")?;
+    }
+    assert_eq!(count("panicked")?, 0);
+    Ok(())
+}
