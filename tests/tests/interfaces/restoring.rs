@@ -182,7 +182,8 @@ pub async fn into_a_server(live: &Live) -> Result<()> {
 
 /// A restore continues without the command that started it, until it is cancelled.
 pub async fn followed_and_cancelled(live: &Live) -> Result<()> {
-    let uri = live.target.uri();
+    // With this option, the plan would wait a minute for the frozen target.
+    let uri = live.target.uri().replace("&serverSelectionTimeoutMS=60000", "");
     let server = live.target.process().context("no target")?;
     server.freeze()?;
     let mut command = live
