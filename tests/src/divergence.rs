@@ -195,13 +195,12 @@ pub async fn on_a_shard(version: &str) -> Result<()> {
     let mut cluster = Cluster::start_with(&env, 2, ReplicaSetSpec::single().release(version)).await?;
     let mut router = cluster.router().await?;
     router.create_database(DB, "sh0").await?;
-    router.shard_collection(&format!("{DB}.orders"), "_id").await?;
-    // A shard takes direct writes only when it has read its chunks.
-    let refresh = doc! { "_flushRoutingTableCacheUpdates": format!("{DB}.orders") };
-    router.on("sh0", "admin", refresh.clone()).await?;
+    let orders = format!("{DB}.orders");
+    router.shard_collection(&orders, "_id").await?;
+    router.refresh("sh0", &orders).await?;
     let uri = cluster.uri();
     let headwater = diverged(&env, cluster.shard_mut(0), &uri).await?;
-    cluster.router().await?.on("sh0", "admin", refresh).await?;
+    cluster.router().await?.refresh("sh0", &orders).await?;
     let load = WorkloadSpec {
         transactions: false,
         ..WorkloadSpec::seeded(3).without_ddl()

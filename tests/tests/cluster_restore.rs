@@ -44,11 +44,9 @@ async fn fill(cluster: &Cluster) -> Result<()> {
     let index = doc! { "createIndexes": "accounts", "indexes": [{ "key": { "balance": -1 }, "name": "by_balance" }] };
     router.run("bank", index).await?;
     // Orphans left by a migration and by a movePrimary: shards hold more than they own.
-    for (shard, collection) in [("sh0", "accounts"), ("sh1", "plain")] {
+    for (shard, ns) in [("sh0", ACCOUNTS), ("sh1", "bank.plain")] {
         let orphan = doc! { "_id": 7_i64, "k": 7_i64, "balance": 999_i64 };
-        router
-            .on(shard, "bank", doc! { "insert": collection, "documents": [orphan] })
-            .await?;
+        router.insert_on(shard, ns, &[orphan]).await?;
     }
     Ok(())
 }
@@ -61,8 +59,7 @@ async fn hashed(router: &mut Router) -> Result<()> {
         .await?;
     let documents: Vec<_> = (0..50).map(|n| doc! { "_id": n, "text": "hashed" }).collect();
     for shard in ["sh0", "sh1"] {
-        let insert = doc! { "insert": "hashed", "documents": documents.clone(), "writeConcern": { "w": "majority" } };
-        router.on(shard, "bank", insert).await?;
+        router.insert_on(shard, "bank.hashed", &documents).await?;
     }
     Ok(())
 }
@@ -82,6 +79,7 @@ async fn time_series(router: &mut Router) -> Result<()> {
         let reading =
             |n: i64| doc! { "_id": n, "t": bson::DateTime::from_millis(1_795_343_591_000 + n), "m": m, "v": n };
         let readings: Vec<Document> = (0..10).map(reading).collect();
+        router.refresh(shard, BUCKETS).await?;
         router
             .on(shard, "bank", doc! { "insert": "readings", "documents": readings })
             .await?;

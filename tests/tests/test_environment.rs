@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use bson::{Document, doc};
+use headwater_tests::sharded::{Cluster, Shared};
 use headwater_tests::{ReplicaSetSpec, Scope, TestEnvironment, Workload, WorkloadSpec, contents, replay};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,4 +89,19 @@ async fn an_error_that_a_daemon_logs_fails_the_test() {
     let line = log.lines().find(|line| line.contains(" INFO ")).unwrap();
     headwater.daemon().unwrap().kill().unwrap();
     std::fs::write(headwater.log("daemon"), line.replace(" INFO ", "ERROR ")).unwrap();
+}
+
+/// DDL makes a shard forget its routing table for a moment, and a restart does so until someone asks.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_without_its_routing_table_takes_a_direct_insert() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let cluster = Shared::new(Cluster::start_with(&env, 1, ReplicaSetSpec::single()).await?);
+    cluster.router().await?.shard_collection("d.c", "_id").await?;
+    let shard = cluster.restart_shard(0).await?;
+    let mut router = cluster.router().await?;
+    let documents = [doc! { "_id": 1 }];
+    router.insert_on(&shard, "d.c", &documents).await?;
+    let at = router.level().await?;
+    assert_eq!(router.read_at("d.c", at).await?, documents);
+    Ok(())
 }

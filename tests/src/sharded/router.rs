@@ -52,6 +52,21 @@ impl Router {
         wire.command(db, &command).await
     }
 
+    /// Makes a shard load the routing table of a collection. After DDL, a migration or a restart, the shard rejects direct writes
+    /// with `StaleConfig` until it has done so. A mongos would repeat the write.
+    pub async fn refresh(&mut self, shard: &str, ns: &str) -> Result<()> {
+        let command = doc! { "_flushRoutingTableCacheUpdates": ns };
+        self.on(shard, "admin", command).await.map(drop)
+    }
+
+    /// Inserts documents on one shard, past the mongos, whether the shard owns them or not.
+    pub async fn insert_on(&mut self, shard: &str, ns: &str, documents: &[Document]) -> Result<()> {
+        self.refresh(shard, ns).await?;
+        let (db, collection) = split(ns)?;
+        let command = doc! { "insert": collection, "documents": documents, "writeConcern": majority() };
+        self.on(shard, db, command).await.map(drop)
+    }
+
     /// Whether every server answers. If not, the connections are broken, and new ones are needed.
     pub async fn answers(&mut self) -> bool {
         for wire in self.wires.values_mut().chain([&mut self.mongos]) {

@@ -40,9 +40,7 @@ async fn orphans_and_migrations_do_not_show() -> Result<()> {
             .await?;
     }
     let orphan = doc! { "_id": 2_i64, "k": 2_i64, "balance": 999 };
-    router
-        .on("sh0", "bank", doc! { "insert": "accounts", "documents": [orphan] })
-        .await?;
+    router.insert_on("sh0", ACCOUNTS, &[orphan]).await?;
     let mut headwater = env.headwater()?;
     headwater.start_quickstart(&cluster.uri(), "bank").await?;
     let headwater = &headwater;
