@@ -5,7 +5,7 @@
 //! A node whose port refuses connections is lost at once, if a majority of the voters sees that: a firewall may reject
 //! a single caller. So every answer to a ping names the nodes that refuse its sender.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
@@ -40,13 +40,15 @@ struct Seen {
 pub struct Sightings {
     nodes: BTreeMap<NodeId, Seen>,
     beat: Option<Instant>,
-    /// When the last pause of this process began and ended.
-    pause: Option<(Instant, Instant)>,
+    /// When the last pauses of this process began and ended, oldest first.
+    pauses: VecDeque<(Instant, Instant)>,
 }
 
 /// The failure detector ticks every 250 ms. If more than this passed since the last tick, in milliseconds, *this*
 /// process was paused, so the others are not blamed for the silence.
 const STOOD_STILL_MS: u64 = 1_000;
+/// So many pauses take more than 30 s, after which an agent counts as silent whenever its report arrived.
+const PAUSES_KEPT: usize = 32;
 
 impl Sightings {
     /// Records that this process runs, and which nodes there are. After a pause it cannot know whether they were silent
@@ -54,7 +56,10 @@ impl Sightings {
     pub fn on_tick(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let now = Instant::now();
         if let Some(pause) = self.present_pause(now) {
-            self.pause = Some(pause);
+            if self.pauses.len() == PAUSES_KEPT {
+                self.pauses.pop_front();
+            }
+            self.pauses.push_back(pause);
             self.nodes
                 .values_mut()
                 .for_each(|seen| (seen.last, seen.heard) = (now, now));
@@ -141,10 +146,10 @@ impl Sightings {
     /// The earliest time at which a request that was read at `read` may have arrived. One that is read right after a
     /// pause of this process may have waited since its beginning.
     pub fn earliest_arrival(&self, read: Instant) -> Instant {
-        match self.present_pause(Instant::now()).or(self.pause) {
-            Some((began, ended)) if ms(read.saturating_duration_since(ended)) < STOOD_STILL_MS => read.min(began),
-            _ => read,
-        }
+        let mut pauses = self.pauses.iter().copied().chain(self.present_pause(Instant::now()));
+        pauses
+            .find(|(_, ended)| ms(read.saturating_duration_since(*ended)) < STOOD_STILL_MS)
+            .map_or(read, |(began, _)| read.min(began))
     }
 
     /// The program of each node, according to its last answer.
@@ -297,5 +302,19 @@ mod tests {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
         assert_eq!(sights.earliest_arrival(now), now - 5 * second);
         assert_eq!(sights.earliest_arrival(now + second), now + second);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_later_pause_does_not_make_a_request_younger() {
+        let (mut sights, began) = (Sightings::default(), Instant::now());
+        sights.on_tick(std::iter::empty());
+        tokio::time::advance(Duration::from_secs(25)).await;
+        let read = Instant::now();
+        for _ in 0..PAUSES_KEPT {
+            sights.on_tick(std::iter::empty());
+            tokio::time::advance(Duration::from_secs(2)).await;
+            assert_eq!(sights.earliest_arrival(read), began);
+        }
+        assert_eq!(sights.earliest_arrival(Instant::now()).elapsed().as_secs(), 2);
     }
 }
