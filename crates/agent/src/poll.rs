@@ -58,7 +58,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             filter: ctx.filter.clone(),
         };
         let asked = Instant::now();
-        let reply = ctx.service.poll(&ctx.set, &request);
+        let reply = ctx.service.poll(&ctx.set, request);
         let Ok(reply) = tokio::time::timeout(STALE_AFTER, reply).await else {
             continue;
         };

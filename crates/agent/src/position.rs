@@ -68,6 +68,8 @@ impl Hearsay {
 
 /// Records the position of the source. The source may be silent for a while; only the tail decides when the stream ends.
 pub(crate) async fn record(ctx: &StreamContext) {
+    // An answer may wait through a pause of this process, so it counts as old as its request.
+    let began = Instant::now();
     let asked = match timeout(SOURCE_WITHIN, ctx.source.foremost()).await {
         found @ Ok(Ok(_)) => found,
         _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
@@ -85,7 +87,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
             .or(state.source_ahead_ms);
         // Without a primary, a secondary answers, which may be far behind. Then only a newer position counts as a sign of life.
         if hello.primary || hearsay.is_some() || hello.newest > state.source_newest {
-            state.source_heard = Some(Instant::now());
+            state.source_heard = Some(began);
         }
         state.source_newest = state
             .source_newest

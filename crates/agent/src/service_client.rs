@@ -19,6 +19,7 @@ use headwater_protocol::agent::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::settings::AgentSettings;
 
@@ -223,10 +224,15 @@ impl Service {
         self.call(Queue::Documents, &path(set, "documents"), FRAME, frame).await
     }
 
-    /// `POST …/poll`.
-    pub async fn poll(&self, set: &ReplicaSetId, request: &PollRequest) -> Result<PollReply, Refusal> {
-        self.call(Queue::Reports, &path(set, "poll"), JSON, json(request)?)
-            .await
+    /// `POST …/poll`. The service takes a report for the present state, so each attempt updates its times.
+    pub async fn poll(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
+        let (written, silent_ms) = (Instant::now(), request.source_silent_ms);
+        let body = || {
+            request.source_silent_ms = silent_ms + written.elapsed().as_millis() as u64;
+            request.clock_ms = request.clock_ms.map(|_| self.host.clock.now_ms());
+            json(&request)
+        };
+        self.call_with(Queue::Reports, &path(set, "poll"), JSON, body).await
     }
 
     async fn call<R: DeserializeOwned>(
@@ -236,18 +242,30 @@ impl Service {
         content: &'static str,
         body: Bytes,
     ) -> Result<R, Refusal> {
+        self.call_with(queue, path, content, || Ok(body.clone())).await
+    }
+
+    /// Makes the body anew for each attempt.
+    async fn call_with<R: DeserializeOwned>(
+        &self,
+        queue: Queue,
+        path: &str,
+        content: &'static str,
+        mut body: impl FnMut() -> Result<Bytes, Refusal>,
+    ) -> Result<R, Refusal> {
         let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
         loop {
             // The time in the queue does not count against the node. The semaphore is never closed.
             let permit = self.permits[queue as usize].acquire().await;
             let at = self.at.load(Ordering::Relaxed);
             let url = &self.urls[at % self.urls.len()];
+            let body = body()?;
             let patience = patience(body.len(), backoff.failures());
             let call = Call {
                 url: format!("{url}{path}"),
                 key: self.key.clone(),
                 content,
-                body: body.clone(),
+                body,
             };
             let posted = tokio::time::timeout(patience, self.transport.post(call)).await;
             let factor = match (&posted, queue) {
@@ -319,6 +337,31 @@ mod tests {
         assert!(matches!(judge(429, b""), Verdict::Again(_)));
         assert!(matches!(judge(413, b""), Verdict::Refused(r) if r.kind == RefusalKind::Invalid));
         assert_eq!(judge(204, b""), Verdict::Answered);
+    }
+
+    #[tokio::test]
+    async fn a_repeated_report_tells_its_age() {
+        use tokio::io::{AsyncBufReadExt, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let settings = AgentSettings::new(vec![format!("http://{}", listener.local_addr().unwrap())], "key", "a");
+        let http = Arc::new(crate::http::Http::new(&settings).unwrap());
+        let service = Service::new(Host::real().unwrap(), &settings, http).unwrap();
+        let report = r#"{"agent": "a", "incarnation": 1, "source_silent_ms": 7000, "clock_ms": 0}"#;
+        let (set, report) = ("shop/rs0".parse().unwrap(), serde_json::from_str(report).unwrap());
+        let unanswered = async || {
+            let (mut stream, mut body) = (BufReader::new(listener.accept().await.unwrap().0), vec![b'{']);
+            stream.read_until(b'{', &mut Vec::new()).await.unwrap();
+            stream.read_until(b'}', &mut body).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            serde_json::from_slice::<PollRequest>(&body).unwrap()
+        };
+        let (first, second) = tokio::select! {
+            _ = service.poll(&set, report) => panic!("nothing answers"),
+            both = async { (unanswered().await, unanswered().await) } => both,
+        };
+        assert!(second.source_silent_ms >= 7200, "{second:?}");
+        assert!(second.clock_ms > first.clock_ms, "{second:?}");
     }
 
     #[tokio::test]

@@ -257,7 +257,7 @@ impl Stream {
         };
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {
-            match self.service.poll(&set, &request).await {
+            match self.service.poll(&set, request.clone()).await {
                 Ok(reply) if !reply.reopen => {}
                 _ => return,
             }
