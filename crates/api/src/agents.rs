@@ -21,7 +21,6 @@ use headwater_protocol::agent::{
     DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind,
 };
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::router::Router;
 use crate::router::{LONG, SHORT};
@@ -123,7 +122,7 @@ impl Ingest {
 
     /// An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
     fn would_forward_late(&self, set: &ReplicaSetId) -> bool {
-        let waited = self.peers.sightings().earliest_arrival(Instant::now()).elapsed();
+        let waited = self.peers.sightings().earliest_arrival().elapsed();
         let owner = || Some(self.ctx.control.state().replica_sets.get(set)?.node);
         waited > health::REPORTS_WITHIN && owner() != Some(self.ctx.node)
     }

@@ -114,8 +114,9 @@ impl Server {
     }
 
     async fn poll(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
+        let arrived = self.node.peers.sightings().earliest_arrival();
         let (owned, compared) = (self.node.ownership.owned(set).await?, request.compared.take());
-        let mut reply = owned.set.poll(request).await?;
+        let mut reply = owned.set.poll(request, arrived).await?;
         if let Some(report) = compared.filter(|_| !reply.reopen) {
             reply.compare = owned.source_reported(report).await;
         }

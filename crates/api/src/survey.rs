@@ -361,11 +361,7 @@ impl StatusViews {
         // Before the tip, so that the head is never shown ahead of it.
         let applied = set.live_status.applied(record.incarnation);
         let oplog_range = range_to_tip(set, &state, record.incarnation).await?;
-        let mut report = set.live_status.last_report();
-        if let Some(read) = report.received {
-            let arrived = Some(self.peers.sightings().earliest_arrival(read));
-            (report.received, report.source_heard) = (arrived, report.source_heard.min(arrived));
-        }
+        let report = set.live_status.last_report();
         let known = self
             .agents
             .known()

@@ -5,7 +5,7 @@
 //! A node whose port refuses connections is lost at once, if a majority of the voters sees that: a firewall may reject
 //! a single caller. So every answer to a ping names the nodes that refuse its sender.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
@@ -40,15 +40,13 @@ struct Seen {
 pub struct Sightings {
     nodes: BTreeMap<NodeId, Seen>,
     beat: Option<Instant>,
-    /// When the last pauses of this process began and ended, oldest first.
-    pauses: VecDeque<(Instant, Instant)>,
+    /// When the last pause of this process began and ended.
+    pause: Option<(Instant, Instant)>,
 }
 
 /// The failure detector ticks every 250 ms. If more than this passed since the last tick, in milliseconds, *this*
 /// process was paused, so the others are not blamed for the silence.
 const STOOD_STILL_MS: u64 = 1_000;
-/// So many pauses take more than 30 s, after which an agent counts as silent whenever its report arrived.
-const PAUSES_KEPT: usize = 32;
 
 impl Sightings {
     /// Records that this process runs, and which nodes there are. After a pause it cannot know whether they were silent
@@ -56,10 +54,7 @@ impl Sightings {
     pub fn on_tick(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let now = Instant::now();
         if let Some(pause) = self.present_pause(now) {
-            if self.pauses.len() == PAUSES_KEPT {
-                self.pauses.pop_front();
-            }
-            self.pauses.push_back(pause);
+            self.pause = Some(pause);
             self.nodes
                 .values_mut()
                 .for_each(|seen| (seen.last, seen.heard) = (now, now));
@@ -143,13 +138,14 @@ impl Sightings {
         self.nodes.get(&node).map_or(0, |seen| self.silence_ms(seen.heard))
     }
 
-    /// The earliest time at which a request that was read at `read` may have arrived. One that is read right after a
+    /// The earliest time at which a request that is read now may have arrived. One that is read right after a
     /// pause of this process may have waited since its beginning.
-    pub fn earliest_arrival(&self, read: Instant) -> Instant {
-        let mut pauses = self.pauses.iter().copied().chain(self.present_pause(Instant::now()));
-        pauses
-            .find(|(_, ended)| ms(read.saturating_duration_since(*ended)) < STOOD_STILL_MS)
-            .map_or(read, |(began, _)| read.min(began))
+    pub fn earliest_arrival(&self) -> Instant {
+        let now = Instant::now();
+        match self.present_pause(now).or(self.pause) {
+            Some((began, ended)) if ms(now - ended) < STOOD_STILL_MS => began,
+            _ => now,
+        }
     }
 
     /// The program of each node, according to its last answer.
@@ -297,24 +293,10 @@ mod tests {
         assert_eq!(sights.of(node).silent_ms, 3000, "it ran all the time");
         tokio::time::advance(Duration::from_millis(5000)).await;
         assert_eq!(sights.of(node).silent_ms, 0, "it was paused");
-        assert_eq!(sights.earliest_arrival(Instant::now()).elapsed().as_secs(), 5);
+        assert_eq!(sights.earliest_arrival().elapsed().as_secs(), 5);
         sights.on_tick([node].into_iter());
-        let (now, second) = (Instant::now(), Duration::from_secs(1));
-        assert_eq!(sights.earliest_arrival(now), now - 5 * second);
-        assert_eq!(sights.earliest_arrival(now + second), now + second);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_later_pause_does_not_make_a_request_younger() {
-        let (mut sights, began) = (Sightings::default(), Instant::now());
-        sights.on_tick(std::iter::empty());
-        tokio::time::advance(Duration::from_secs(25)).await;
-        let read = Instant::now();
-        for _ in 0..PAUSES_KEPT {
-            sights.on_tick(std::iter::empty());
-            tokio::time::advance(Duration::from_secs(2)).await;
-            assert_eq!(sights.earliest_arrival(read), began);
-        }
-        assert_eq!(sights.earliest_arrival(Instant::now()).elapsed().as_secs(), 2);
+        assert_eq!(sights.earliest_arrival().elapsed().as_secs(), 5);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(sights.earliest_arrival(), Instant::now());
     }
 }

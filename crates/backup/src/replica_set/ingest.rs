@@ -221,7 +221,7 @@ impl ReplicaSetContext {
     }
 
     /// Takes a report of the agent, and answers with orders.
-    pub async fn poll(&self, request: PollRequest) -> Result<PollReply, Refusal> {
+    pub async fn poll(&self, request: PollRequest, arrived: Instant) -> Result<PollReply, Refusal> {
         let (state, record) = self.record()?;
         let active = state.deployments.get(self.id.deployment()).is_some_and(|d| d.active);
         let overtaken = self.other_agent(&state, &request.agent).is_some();
@@ -252,10 +252,7 @@ impl ReplicaSetContext {
                 ..PollReply::default()
             });
         }
-        let (heard, look) = (
-            Instant::now(),
-            (!reopen).then(|| self.looks.exchange(&request)).flatten(),
-        );
+        let look = (!reopen).then(|| self.looks.exchange(&request)).flatten();
         let now_ms = self.ctx.host.clock.now_ms();
         let clocks = request.clock_ms.map(|agent_ms| ClocksView {
             agent_ahead_seconds: (agent_ms - now_ms) / 1000,
@@ -265,9 +262,9 @@ impl ReplicaSetContext {
         });
         self.live_status.record_agent_report(AgentReport {
             agent: request.agent,
-            received: Some(heard),
-            source_heard: heard.checked_sub(Duration::from_millis(request.source_silent_ms)),
-            fault_since: Some(heard),
+            received: Some(arrived),
+            source_heard: arrived.checked_sub(Duration::from_millis(request.source_silent_ms)),
+            fault_since: Some(Instant::now()),
             source_last: request.source_last,
             source_newest: request.source_newest,
             clocks,

@@ -177,6 +177,22 @@ async fn an_initial_sync_whose_start_is_stored_continues_though_its_phase_was_ne
     assert!(opened(&set).await.sync.unwrap().begun.unwrap().parts[0].done);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_that_waited_is_as_old_as_its_arrival() {
+    let set = registered().await;
+    let report = serde_json::json!({
+        "agent": "agent-1", "incarnation": opened(&set).await.incarnation,
+        "source_last": Optime::new(Ts::new(7, 1), 1), "source_silent_ms": 2000,
+    });
+    let arrived = Instant::now() - Duration::from_secs(25);
+    set.poll(serde_json::from_value(report).unwrap(), arrived)
+        .await
+        .unwrap();
+    let known = set.live_status.last_report();
+    assert_eq!(known.received, Some(arrived));
+    assert_eq!(known.source_heard, Some(arrived - Duration::from_secs(2)));
+}
+
 /// If an agent slept while another one streamed, its own lost place in the oplog does not end the incarnation.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_streaming_agent_can_end_an_incarnation() {
@@ -208,8 +224,8 @@ async fn only_the_streaming_agent_can_end_an_incarnation() {
         expected: 0,
     };
     submit(&set.ctx.control, lease).await.unwrap();
-    assert!(set.poll(report("agent-1")).await.unwrap().reopen);
+    assert!(set.poll(report("agent-1"), Instant::now()).await.unwrap().reopen);
     assert_eq!(set.record().unwrap().1.incarnation, begun);
-    assert!(set.poll(report("agent-2")).await.unwrap().reopen);
+    assert!(set.poll(report("agent-2"), Instant::now()).await.unwrap().reopen);
     assert_eq!(set.record().unwrap().1.incarnation, Incarnation(begun.0 + 1));
 }
