@@ -164,8 +164,8 @@ pub async fn merged(world: &World, at: usize, wanted: At, must: bool) {
     }
 }
 
-/// Whether every instant since the begin of the operation on the catalog that is in progress is offered. If not, its
-/// collection may be rejected.
+/// Whether every instant since the begin of the operation on the catalog that is in progress is offered, and no member's
+/// backup began anew meanwhile. If not, its collection may be rejected.
 async fn has_history(world: &World, at: usize, instant: Ts) -> bool {
     let begin = world.parts.oracle.sets().get(1).and_then(|primary| {
         let oplog = &set::lock(primary).oplog;
@@ -176,8 +176,11 @@ async fn has_history(world: &World, at: usize, instant: Ts) -> bool {
     });
     let Some(begin) = begin else { return true };
     let timeline = user_actions::timeline(world, at).await;
+    // The cluster's range hides that two incarnations of a member touch.
+    let mut of_members = timeline.iter().flat_map(|timeline| &timeline.ranges);
+    let began_anew = of_members.any(|own| own.incarnation.0 > 1 && (begin..=instant).contains(&own.range.from.into()));
     let mut ranges = timeline.iter().flat_map(|timeline| &timeline.whole_cluster);
-    ranges.any(|range| Ts::from(range.from) < begin && instant <= Ts::from(range.to))
+    !began_anew && ranges.any(|range| Ts::from(range.from) < begin && instant <= Ts::from(range.to))
 }
 
 /// The position two seconds earlier.

@@ -205,7 +205,9 @@ impl<D: Source + ?Sized> Catalog<D> {
 
     /// Marks what an operation names as incomplete, because its history is not stored.
     pub fn lacks_history_of(&mut self, operation: &Operation) {
-        let why = format!("the {operation} was in progress, and the oplog since its start is not stored");
+        let why = format!(
+            "the {operation} was in progress, and the oplog since its start is not stored or spans a new initial sync"
+        );
         for (_, resolved) in self.collections.iter_mut().filter(|(name, _)| operation.names(name)) {
             resolved.incomplete = Some(why.clone());
         }
