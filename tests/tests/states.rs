@@ -31,7 +31,8 @@ async fn each_state_is_shown_in_every_place() -> Result<()> {
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 5000).await?;
     set_password(&source, "createUser", "old").await?;
-    let mut headwater = env.headwater()?;
+    // Otherwise the daemon heals the damage from the source, sometimes before every place has shown it.
+    let mut headwater = env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
     headwater.start_daemon().await?;
     let uri = format!(
         "mongodb://backup:old@{}/?replicaSet={}&authSource=admin",
