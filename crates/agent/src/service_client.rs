@@ -297,6 +297,8 @@ fn path(set: &ReplicaSetId, call: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt, BufReader};
+
     use super::*;
 
     fn refusal(kind: RefusalKind) -> Vec<u8> {
@@ -339,14 +341,17 @@ mod tests {
         assert_eq!(judge(204, b""), Verdict::Answered);
     }
 
-    #[tokio::test]
-    async fn a_repeated_report_tells_its_age() {
-        use tokio::io::{AsyncBufReadExt, BufReader};
-
+    async fn listener_and_client() -> (tokio::net::TcpListener, Service) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let settings = AgentSettings::new(vec![format!("http://{}", listener.local_addr().unwrap())], "key", "a");
         let http = Arc::new(crate::http::Http::new(&settings).unwrap());
         let service = Service::new(Host::real().unwrap(), &settings, http).unwrap();
+        (listener, service)
+    }
+
+    #[tokio::test]
+    async fn a_repeated_report_tells_its_age() {
+        let (listener, service) = listener_and_client().await;
         let report = r#"{"agent": "a", "incarnation": 1, "source_silent_ms": 7000, "clock_ms": 0}"#;
         let (set, report) = ("shop/rs0".parse().unwrap(), serde_json::from_str(report).unwrap());
         let unanswered = async || {
@@ -366,12 +371,7 @@ mod tests {
 
     #[tokio::test]
     async fn calls_beyond_the_limit_wait_without_delaying_other_kinds() {
-        use tokio::io::{AsyncBufReadExt, BufReader};
-
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let settings = AgentSettings::new(vec![format!("http://{}", listener.local_addr().unwrap())], "key", "a");
-        let http = Arc::new(crate::http::Http::new(&settings).unwrap());
-        let service = Service::new(Host::real().unwrap(), &settings, http).unwrap();
+        let (listener, service) = listener_and_client().await;
         let (set, most) = ("shop/rs0".parse().unwrap(), limits::SERVICE_CALLS_AT_ONCE);
         // A large frame gets much time, so no call is repeated during the test.
         let frame = Bytes::from(vec![0; 50 << 20]);
