@@ -11,7 +11,7 @@ use tokio::sync::{OwnedRwLockReadGuard, oneshot};
 pub struct WrittenImage {
     /// The reference to publish in the control state.
     pub image: ImageRef,
-    /// Bytes that were newly stored for it.
+    /// Bytes of blocks that were stored since the last snapshot, up to the size of its data.
     pub stored_bytes: u64,
     /// Keeps the groom from deleting the image as unreferenced. Hold it until the image is published, or will not be.
     pub unsettled: OwnedRwLockReadGuard<()>,
@@ -21,6 +21,8 @@ pub struct WrittenImage {
 pub struct ImageRequest {
     /// The image must include everything up to this position; it may include more.
     pub at_least: Ts,
+    /// Whether the image becomes a snapshot, from which stored bytes are counted anew.
+    pub is_snapshot: bool,
     /// Where the image is sent.
     pub answer: oneshot::Sender<WrittenImage>,
 }
@@ -56,9 +58,14 @@ pub trait HeadOwner: Send + Sync {
 }
 
 /// Requests an image, and waits for it. `None`: the owner of the head failed before it could answer.
-pub async fn image_from(head: &dyn HeadOwner, at_least: Ts) -> Option<WrittenImage> {
+pub async fn image_from(head: &dyn HeadOwner, at_least: Ts, is_snapshot: bool) -> Option<WrittenImage> {
     let (answer, written) = oneshot::channel();
-    head.write_image(ImageRequest { at_least, answer }).await;
+    head.write_image(ImageRequest {
+        at_least,
+        is_snapshot,
+        answer,
+    })
+    .await;
     written.await.ok()
 }
 

@@ -32,7 +32,8 @@ pub struct HeadStore {
     flush: Option<Running<FlushResult>>,
     compaction: Option<Running<Vec<CompactionResult>>>,
     missing: Vec<MissingDocument>,
-    written_at_last_image: u64,
+    /// The store's count of written bytes at the last snapshot, or when this head was opened.
+    written_at_last_snapshot: u64,
     /// The position of the last image that was written of this head, published or not.
     pub last_image_at: Option<Optime>,
 }
@@ -60,7 +61,7 @@ impl HeadStore {
     /// Takes over a head, once no other task of the replica set has one.
     pub async fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: Head) -> Self {
         let alive = set.head.clone().lock_owned().await;
-        let written_at_last_image = set.repository.blocks().stats().stored_bytes_written;
+        let written_at_last_snapshot = set.repository.blocks().stats().stored_bytes_written;
         HeadStore {
             set,
             incarnation,
@@ -69,7 +70,7 @@ impl HeadStore {
             flush: None,
             compaction: None,
             missing: Vec::new(),
-            written_at_last_image,
+            written_at_last_snapshot,
             last_image_at: None,
         }
     }
@@ -230,8 +231,7 @@ impl HeadStore {
         // From now on a command that publishes the image may be on its way.
         self.set.image_started(self.incarnation, &name);
         tracing::debug!(name, "image ended");
-        let written = self.set.repository.blocks().stats().stored_bytes_written;
-        let stored = written - std::mem::replace(&mut self.written_at_last_image, written);
+        let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
         let reference = ImageRef {
             name,
             incarnation: self.incarnation,
@@ -243,9 +243,17 @@ impl HeadStore {
         };
         Ok(WrittenImage {
             image: reference,
-            stored_bytes: stored,
+            // Compactions rewrite a busy collection many times, but the image keeps only the last result.
+            stored_bytes: written.min(image.totals.bytes),
             unsettled,
         })
+    }
+
+    /// Writes an image for a snapshot. It accounts for all blocks since the last one, most of which recovery images wrote.
+    pub async fn snapshot_image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
+        let written = self.image(consistent_from).await?;
+        self.written_at_last_snapshot = self.set.repository.blocks().stats().stored_bytes_written;
+        Ok(written)
     }
 
     /// Refuses an image that needs lost blocks. Blocks that were damaged before any image needed them are rebuilt when

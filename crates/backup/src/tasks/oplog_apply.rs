@@ -216,7 +216,7 @@ impl OplogApplyWork {
             return Ok(None);
         };
         self.head.head.commit_early(&commits)?;
-        let written = self.head.image(record.consistent_from).await?;
+        let written = self.head.snapshot_image(record.consistent_from).await?;
         let open = checkpoints::open_of(&state, self.set.id.deployment());
         let members: Vec<&str> = open
             .iter()
@@ -336,7 +336,7 @@ impl OplogApplyWork {
                 return Ok(());
             }
         };
-        let written = self.head.image(record.consistent_from).await?;
+        let written = self.head.snapshot_image(record.consistent_from).await?;
         let now_ms = self.set.ctx.host.clock.now_ms();
         let command = Command::PublishRepair {
             set: self.set.id.clone(),
@@ -495,7 +495,10 @@ impl Work for OplogApplyWork {
             .collect();
         for request in ready {
             let (_, record) = self.set.record()?;
-            let image = self.head.image(record.consistent_from).await?;
+            let image = match request.is_snapshot {
+                true => self.head.snapshot_image(record.consistent_from).await?,
+                false => self.head.image(record.consistent_from).await?,
+            };
             // If the receiver has stopped waiting, a groom removes the image.
             let _ = request.answer.send(image);
         }

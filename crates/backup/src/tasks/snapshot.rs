@@ -160,7 +160,7 @@ impl Work for SnapshotWork {
         let at_least = stores.oplog.tip().await?.map(|tip| tip.after.ts).unwrap_or_default();
         let (began, gauge) = (Instant::now(), self.set.block_gauge());
         let before = gauge().achieved;
-        let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least)).await {
+        let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least, true)).await {
             Ok(Some(written)) => written,
             Err(_) if gauge().achieved != before => return Ok(NextStep::Again),
             Err(_) => {

@@ -114,7 +114,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
     let written = async {
         // A head that has failed is rebuilt, and the next request waits for that.
         loop {
-            match image_from(head, Ts::ZERO).await {
+            match image_from(head, Ts::ZERO, false).await {
                 Some(written) => return written,
                 None => tokio::time::sleep(ASK_AGAIN_AFTER).await,
             }

@@ -1,13 +1,15 @@
-//! A head that still works after another incarnation has begun.
+//! Steps of a head after a genuine initial sync.
 
-use bson::{Timestamp, rawdoc};
+use bson::raw::cstr;
+use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
 use headwater_model::Phase;
 use headwater_protocol::agent::SyncEnd;
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
+use tokio::sync::oneshot;
 
 use super::*;
-use crate::replica_set::ingest::tests::{at, begin, raise_level, registered, slice};
+use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, registered, slice};
 use crate::tasks::initial_sync::SyncWork;
 
 async fn after_initial_sync() -> OplogApplyWork {
@@ -31,23 +33,58 @@ async fn after_initial_sync() -> OplogApplyWork {
     OplogApplyWork::build(set, false).await.unwrap()
 }
 
-#[tokio::test]
-async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_stop() {
-    let mut work = after_initial_sync().await;
-    let (set, former) = (work.set.clone(), work.head.incarnation);
+async fn store_first_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
     let header = OplogSliceHeader {
-        replica_set: set.id.clone(),
-        incarnation: former,
+        replica_set: work.set.id.clone(),
+        incarnation: work.head.incarnation,
         previous: at(5),
         previous_slice: String::new(),
         first: at(6),
         last: at(6),
         count: 1,
     };
-    let ts = Timestamp { time: 6, increment: 1 };
-    let unknown = rawdoc! { "op": "c", "ns": "shop.$cmd", "o": { "ofTheFuture": "c" }, "ts": ts, "t": 1_i64, "v": 2 };
-    let frame = frame::seal(FrameKind::OplogSlice, &header, unknown.as_bytes()).unwrap();
-    set.oplog_slice(frame).await.unwrap();
+    entry.append(cstr!("ts"), Timestamp { time: 6, increment: 1 });
+    entry.append(cstr!("t"), 1_i64);
+    entry.append(cstr!("v"), 2);
+    let frame = frame::seal(FrameKind::OplogSlice, &header, entry.as_bytes()).unwrap();
+    work.set.oplog_slice(frame).await.unwrap();
+}
+
+async fn stored_by_image(work: &mut OplogApplyWork, is_snapshot: bool) -> u64 {
+    let (at_least, (answer, image)) = (at(6).ts, oneshot::channel());
+    work.images.push(ImageRequest {
+        at_least,
+        is_snapshot,
+        answer,
+    });
+    work.step().await.unwrap();
+    image.await.unwrap().stored_bytes
+}
+
+#[tokio::test]
+async fn a_snapshot_counts_what_recovery_images_stored_before_it() {
+    let mut work = after_initial_sync().await;
+    let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
+    let insert = rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 2, "text": "x".repeat(10_000) } };
+    store_first_entry(&work, insert).await;
+    let set = work.set.clone();
+    let in_store = || set.repository.blocks().stats().stored_bytes_written;
+    let before = in_store();
+    work.step().await.unwrap();
+    work.publish_recovery_image().await.unwrap();
+    assert!(in_store() > before);
+    // A groom requests such an image.
+    stored_by_image(&mut work, false).await;
+    assert_eq!(stored_by_image(&mut work, true).await, in_store() - before);
+    assert_eq!(stored_by_image(&mut work, true).await, 0);
+}
+
+#[tokio::test]
+async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_stop() {
+    let mut work = after_initial_sync().await;
+    let (set, former) = (work.set.clone(), work.head.incarnation);
+    let unknown = rawdoc! { "op": "c", "ns": "shop.$cmd", "o": { "ofTheFuture": "c" } };
+    store_first_entry(&work, unknown).await;
     assert!(matches!(work.step().await, Err(Fault::Blocked(_))));
     assert!(set.record().unwrap().1.head_stop().is_some());
     drop(work);
