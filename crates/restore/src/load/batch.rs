@@ -9,9 +9,9 @@ use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;
 use crate::source::Row;
 
-/// A batch is sent once it has this many bytes: large enough that the round trip does not matter, small enough that a dozen
-/// batches fit into memory.
-const TARGET_BYTES: usize = 4 * limits::MIB;
+/// A batch is sent once it has this many bytes: a server works on it for much longer than a round trip takes. Each writer
+/// holds several copies of it: the rows, the command and those of the driver.
+const TARGET_BYTES: usize = 2 * limits::MIB;
 /// The most documents that a server accepts in one insert command.
 const MAX_DOCUMENTS: usize = 100_000;
 
@@ -377,7 +377,7 @@ mod tests {
         };
         let mut batcher = Batcher::default();
         assert!(!batcher.is_full(20 << 20));
-        batcher.add(row(1, 3 << 20));
+        batcher.add(row(1, TARGET_BYTES - (1 << 20)));
         assert!(batcher.is_full(2 << 20));
         assert!(!batcher.is_full(1 << 20));
         batcher.add(row(2, 1 << 20));
@@ -385,7 +385,7 @@ mod tests {
         let batch = batcher.take().unwrap();
         assert_eq!(
             (batch.number, batch.documents.len(), batch.bytes, &batch.last_key[..]),
-            (0, 2, 4 << 20, &[2][..])
+            (0, 2, TARGET_BYTES as u64, &[2][..])
         );
         assert!(batcher.take().is_none());
         batcher.add(row(3, 1));

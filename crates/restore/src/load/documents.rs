@@ -57,8 +57,13 @@ impl Load<'_> {
         // of the next attempt.
         let failed = AtomicBool::new(false);
         let sent = batches(rows)
+            // Collections share the writers, so only one batch of each waits in memory. The semaphore is never closed.
+            .then(|batch| async { (batch, self.writers.acquire().await) })
             .take_while(|_| future::ready(!failed.load(Ordering::Relaxed)))
-            .map(|batch| async { self.send(item, making, data.is_capped(), batch?).await })
+            .map(|(batch, writer)| async move {
+                let _writer = writer;
+                self.send(item, making, data.is_capped(), batch?).await
+            })
             .buffer_unordered(lanes);
         let mut sent = std::pin::pin!(sent);
         let mut outcome = Ok(());
@@ -92,8 +97,6 @@ impl Load<'_> {
             namespace: name.clone(),
             detail: e.to_string(),
         };
-        // `acquire` fails only if the semaphore is closed, which never happens. Even then there would just be one more writer.
-        let _permit = self.writers.acquire().await;
         let command = batch::insert(to, &batch.documents).map_err(unusable)?;
         let ours = self.resumed && !is_capped;
         let (mut reply, mut repeated) = self.insert(to, &batch, &command, ours).await?;
