@@ -1,7 +1,5 @@
 //! `headwater verify data` and `verify status`: whether the stored data are complete and unchanged.
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -16,9 +14,6 @@ use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, snapshot_id};
 use crate::output::{Format, bytes, counted, pairs, table};
 use crate::restore_point;
-
-/// Pause between two looks at a check that the command waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Which stored data are verified.
 #[derive(Debug, Args)]
@@ -225,7 +220,7 @@ async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
             progress.say(&line);
         }
         progress.show(kind(&view), view.bytes, view.bytes_total);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        waiting.pause().await;
         view = client.get(&path).await?;
     }
     progress.end();

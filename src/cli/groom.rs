@@ -1,7 +1,5 @@
 //! `headwater groom`: frees the space of blocks that nothing needs.
 
-use std::time::Duration;
-
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -12,9 +10,6 @@ use headwater_protocol::retention::{GroomDone, GroomRequest, GroomView};
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name};
 use crate::output::{Format, bytes, counted, pairs};
-
-/// Pause between two looks at a groom that the command waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reclaim disk space of deleted and expired backups.
 #[derive(Debug, Subcommand)]
@@ -86,7 +81,7 @@ async fn ended(client: &Client, name: &DeploymentName, place: &str, asked: Vec<G
             return Ok(now);
         }
         waiting.poll(waiting::trouble(client, name)).await;
-        tokio::time::sleep(POLL_INTERVAL).await;
+        waiting.pause().await;
     }
 }
 

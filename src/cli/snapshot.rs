@@ -1,7 +1,5 @@
 //! `headwater snapshot`: takes, lists and deletes snapshots.
 
-use std::time::Duration;
-
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
@@ -16,9 +14,6 @@ use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
 use crate::output::{Format, bytes, counted, pairs, table, warning};
 use crate::restore_point;
-
-/// Pause between two looks at a snapshot that the command waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Take, list and delete snapshots.
 #[derive(Debug, Subcommand)]
@@ -191,7 +186,7 @@ async fn completed(client: &Client, name: &DeploymentName, mut view: SnapshotVie
             }
         };
         waiting.poll(reason).await;
-        tokio::time::sleep(POLL_INTERVAL).await;
+        waiting.pause().await;
         view = client.get(&one(name, &view.id)).await?;
     }
     Ok(view)

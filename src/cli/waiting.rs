@@ -1,4 +1,4 @@
-//! Prints on standard error what a command waits for: at a terminal once it takes long, in scripts from time to time.
+//! Paces a command that waits, and prints its reason on standard error: at a terminal once it takes long, in scripts from time to time.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -12,11 +12,16 @@ use tokio::time::Instant;
 const ON_TERMINAL_AFTER: Duration = Duration::from_secs(2);
 /// How often a line is added to the log of a script.
 const IN_SCRIPTS_EVERY: Duration = Duration::from_secs(30);
+/// The shortest pause between two requests: a small snapshot takes about as long.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause, at which progress still looks live.
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// A command that waits.
 pub struct Waiting {
     what: String,
     is_terminal: bool,
+    began: Instant,
     due: Instant,
     last_line: Option<String>,
 }
@@ -36,6 +41,7 @@ impl Waiting {
         Waiting {
             what,
             is_terminal,
+            began: now,
             due: now + after,
             last_line: None,
         }
@@ -55,6 +61,11 @@ impl Waiting {
         if let Some(line) = self.line(reason).await {
             eprintln!("{line}");
         }
+    }
+
+    /// Sleeps until the next request: for a quarter of the time so far, so that short work is reported soon after its end.
+    pub async fn pause(&self) {
+        tokio::time::sleep((self.began.elapsed() / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
     }
 
     /// A terminal still shows the last line, so an unchanged one is not repeated there.
@@ -102,6 +113,16 @@ mod tests {
             [line.clone(), None, under_way.clone()]
         );
         assert_eq!(lines(false, &[full, full, None]), [line.clone(), line, under_way]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_grow_with_the_wait() {
+        for (waited_ms, pause_ms) in [(0, 20), (400, 100), (60_000, 500)] {
+            let waiting = Waiting::start("snapshot s1");
+            tokio::time::advance(Duration::from_millis(waited_ms)).await;
+            waiting.pause().await;
+            assert_eq!(waiting.began.elapsed(), Duration::from_millis(waited_ms + pause_ms));
+        }
     }
 
     #[tokio::test(start_paused = true)]
