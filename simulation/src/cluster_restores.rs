@@ -177,8 +177,13 @@ async fn has_history(world: &World, at: usize, instant: Ts) -> bool {
     let Some(begin) = begin else { return true };
     let timeline = user_actions::timeline(world, at).await;
     // The cluster's range hides that two incarnations of a member touch.
-    let mut of_members = timeline.iter().flat_map(|timeline| &timeline.ranges);
-    let began_anew = of_members.any(|own| own.incarnation.0 > 1 && (begin..=instant).contains(&own.range.from.into()));
+    let of_members = || timeline.iter().flat_map(|timeline| &timeline.ranges);
+    let began_anew = of_members().filter(|own| own.incarnation.0 > 1).any(|own| {
+        let same =
+            of_members().filter(|other| (&other.replica_set, other.incarnation) == (&own.replica_set, own.incarnation));
+        let start = same.map(|other| Ts::from(other.range.from)).min();
+        start.is_some_and(|start| (begin..=instant).contains(&start))
+    });
     let mut ranges = timeline.iter().flat_map(|timeline| &timeline.whole_cluster);
     !began_anew && ranges.any(|range| Ts::from(range.from) < begin && instant <= Ts::from(range.to))
 }
