@@ -179,9 +179,9 @@ async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) ->
     until_stored(headwater, before).await?;
     headwater.daemon()?.kill()?;
     let collection = source.client().database("bench").collection("small");
-    let entries = (2_000_000.0 * scale) as u64;
-    for first in (0..entries).step_by(10_000) {
-        let documents: Vec<_> = (first..(first + 10_000).min(entries))
+    let inserts = (2_000_000.0 * scale) as u64;
+    for first in (0..inserts).step_by(10_000) {
+        let documents: Vec<_> = (first..(first + 10_000).min(inserts))
             .map(|n| doc! { "_id": n as i64, "text": "some small document", "n": n as i64 })
             .collect();
         collection.insert_many(documents).await?;
@@ -190,24 +190,16 @@ async fn catch_up(source: &ReplicaSet, headwater: &mut Headwater, scale: f64) ->
     let began = now();
     headwater.start_daemon().await?;
     // The agent tries again only once a second.
-    let first = until_status(headwater, |set| ts(&set["restorable"]["to"]).filter(|to| *to > before)).await?;
+    until_status(headwater, |set| ts(&set["restorable"]["to"]).filter(|to| *to > before)).await?;
     let resumed = began.elapsed().as_secs_f64();
     until_status(headwater, |set| (ts(&set["applied"])? >= end).then_some(())).await?;
     let applied = began.elapsed().as_secs_f64();
     row(
         "catching up after an outage of the daemon, its start included",
         format!(
-            "{entries} entries, the first stored after {resumed:.1} s, applied after {applied:.1} s: {:.0} entries/s",
-            entries as f64 / applied
+            "{inserts} inserts, the first stored after {resumed:.1} s, applied after {applied:.1} s: {:.0} inserts/s",
+            inserts as f64 / applied
         ),
-    );
-    let oplog = source.client().database("local").collection::<Document>("oplog.rs");
-    let later = oplog
-        .count_documents(doc! { "ts": { "$gt": bson::Timestamp::from(first) } })
-        .await?;
-    row(
-        "the same from then on",
-        format!("{:.0} entries/s", later as f64 / (applied - resumed)),
     );
     Ok(())
 }
