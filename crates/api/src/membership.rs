@@ -41,11 +41,9 @@ impl Cluster {
         let Response::NodeAdded { id } = submit(control, add).await? else {
             return Err(Refusal::new(RefusalKind::Internal, "the node was not given a number"));
         };
-        if let Err(refusal) = fits() {
-            // The level was raised before the node was in the control state.
-            submit(control, Command::RemoveNode { node: id }).await?;
-            return Err(refusal);
-        }
+        // The level may have risen since the first check, or this daemon's state was stale. The record stays: the node may
+        // have been upgraded and admitted with the same token meanwhile. If not, it never learns its number, and gets no vote.
+        fits()?;
         let state = control.state();
         Ok(JoinReply {
             cluster: state.cluster.clone(),
@@ -154,4 +152,55 @@ async fn forget(control: &Control, node: NodeId) -> Result<(), Refusal> {
 
 fn unavailable(error: headwater_cluster::ControlError) -> Refusal {
     Refusal::new(RefusalKind::Unavailable, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::FutureExt;
+    use headwater_backup::base::context::NodeContext;
+    use headwater_backup::base::settings::Tuning;
+    use headwater_cluster::{Level, Settings};
+    use headwater_host::Host;
+    use headwater_host::memory::MemoryDisk;
+    use headwater_store::backend::memory::MemoryObjects;
+
+    use super::*;
+    use crate::Api;
+
+    #[tokio::test]
+    async fn a_late_join_of_an_old_release_does_not_remove_the_upgraded_node() {
+        let (host, own, disk) = (Host::real().unwrap(), NodeId(1), Arc::new(MemoryDisk::new().open()));
+        let control = Control::start(&host, disk, own, Settings::single(own)).await.unwrap();
+        let (cluster, nodes) = ("test".to_owned(), [(own, "d1:7480".to_owned())].into());
+        submit(&control, Command::BeginCluster { cluster, nodes })
+            .await
+            .unwrap();
+        let tuning = Tuning::default();
+        let [old, new] = [Program::FIRST, tuning.program].map(|program| serde_json::to_vec(&program).unwrap());
+        let (api, _server) = Api::reading(NodeContext::new(
+            host,
+            control.clone(),
+            Arc::new(MemoryObjects::new()),
+            tuning,
+        ));
+
+        let mut late = Box::pin(api.cluster.admit_node(7, "d2:7480".to_owned(), &old));
+        assert!((&mut late).now_or_never().is_none());
+        let upgraded = api
+            .cluster
+            .admit_node(7, "d2:7480".to_owned(), &new)
+            .await
+            .unwrap()
+            .node;
+        let (level, nodes) = (Level::THIRD, [own, upgraded].into());
+        submit(&control, Command::RaiseLevel { level, nodes }).await.unwrap();
+
+        assert_eq!(
+            late.await.err().map(|refusal| refusal.kind),
+            Some(RefusalKind::Conflict)
+        );
+        assert!(control.state().nodes.contains_key(&upgraded));
+    }
 }
