@@ -56,7 +56,7 @@ impl Load<'_> {
         // After a failure no new batch is sent, but those in progress are awaited: an abandoned write could arrive in the middle
         // of the next attempt.
         let failed = AtomicBool::new(false);
-        let sent = batches(rows)
+        let mut sent = batches(rows)
             // Collections share the writers, so only one batch of each waits in memory. The semaphore is never closed.
             .then(|batch| async { (batch, self.writers.acquire().await) })
             .take_while(|_| future::ready(!failed.load(Ordering::Relaxed)))
@@ -64,8 +64,9 @@ impl Load<'_> {
                 let _writer = writer;
                 self.send(item, making, data.is_capped(), batch?).await
             })
-            .buffer_unordered(lanes);
-        let mut sent = std::pin::pin!(sent);
+            .buffer_unordered(lanes)
+            // Without the box, the compiler cannot prove that these closures are `Send` for every lifetime.
+            .boxed();
         let mut outcome = Ok(());
         while let Some(arrived) = sent.next().await {
             let recorded = match arrived {
