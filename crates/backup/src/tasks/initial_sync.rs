@@ -406,6 +406,10 @@ fn no_head() -> Fault {
 impl Work for SyncWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let (_, record) = self.set.record()?;
+        if record.incarnation != self.incarnation {
+            // The phase is not that of these stores. The supervisor is about to replace this child.
+            return Ok(NextStep::Idle);
+        }
         match record.phase {
             Phase::Building => {
                 self.build_head(&record).await?;

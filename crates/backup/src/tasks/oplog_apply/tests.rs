@@ -1,4 +1,4 @@
-//! Steps of a head after a genuine initial sync.
+//! Steps of a head during and after a genuine initial sync.
 
 use bson::raw::cstr;
 use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
@@ -12,7 +12,7 @@ use super::*;
 use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, registered, slice};
 use crate::tasks::initial_sync::SyncWork;
 
-async fn after_initial_sync() -> OplogApplyWork {
+async fn after_transfer() -> Arc<ReplicaSetContext> {
     let set = registered().await;
     raise_level(&set, Level::THIRD).await;
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
@@ -24,6 +24,11 @@ async fn after_initial_sync() -> OplogApplyWork {
         small_slices: 0,
     };
     set.sync_end(end).await.unwrap();
+    set
+}
+
+async fn after_initial_sync() -> OplogApplyWork {
+    let set = after_transfer().await;
     let mut sync = SyncWork::build(set.clone()).await.unwrap();
     while set.record().unwrap().1.phase != Phase::Complete {
         sync.step().await.unwrap();
@@ -97,4 +102,18 @@ async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_s
     assert_eq!(record.head_stop(), None);
     assert_eq!(set.live_status.applied(former), Some(at(5)));
     assert_eq!(set.live_status.applied(record.incarnation), None);
+}
+
+#[tokio::test]
+async fn a_former_sync_does_not_end_the_transfer_of_the_next_incarnation() {
+    let set = after_transfer().await;
+    let mut sync = SyncWork::build(set.clone()).await.unwrap();
+    let former = set.record().unwrap().1.incarnation;
+    set.start_incarnation(former).await.unwrap();
+    set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
+
+    sync.step().await.unwrap();
+    let (_, record) = set.record().unwrap();
+    assert_eq!((record.phase, record.sync_stop), (Phase::Transferring, None));
+    set.sync_slice(slice(&set)).await.unwrap();
 }
