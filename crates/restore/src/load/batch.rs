@@ -377,7 +377,7 @@ mod tests {
         };
         let mut batcher = Batcher::default();
         assert!(!batcher.is_full(20 << 20));
-        batcher.add(row(1, TARGET_BYTES - (1 << 20)));
+        batcher.add(row(1, 1 << 20));
         assert!(batcher.is_full(2 << 20));
         assert!(!batcher.is_full(1 << 20));
         batcher.add(row(2, 1 << 20));
@@ -385,7 +385,7 @@ mod tests {
         let batch = batcher.take().unwrap();
         assert_eq!(
             (batch.number, batch.documents.len(), batch.bytes, &batch.last_key[..]),
-            (0, 2, TARGET_BYTES as u64, &[2][..])
+            (0, 2, 2 << 20, &[2][..])
         );
         assert!(batcher.take().is_none());
         batcher.add(row(3, 1));
