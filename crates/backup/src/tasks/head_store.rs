@@ -34,6 +34,8 @@ pub struct HeadStore {
     missing: Vec<MissingDocument>,
     /// The store's count of written bytes at the last snapshot, or when this head was opened.
     written_at_last_snapshot: u64,
+    /// The name of the last image that was written for a snapshot, published or not, and the same count at that time.
+    last_snapshot_attempt: Option<(String, u64)>,
     /// The position of the last image that was written of this head, published or not.
     pub last_image_at: Option<Optime>,
 }
@@ -71,6 +73,7 @@ impl HeadStore {
             compaction: None,
             missing: Vec::new(),
             written_at_last_snapshot,
+            last_snapshot_attempt: None,
             last_image_at: None,
         }
     }
@@ -251,8 +254,17 @@ impl HeadStore {
 
     /// Writes an image for a snapshot. It accounts for all blocks since the last one, most of which recovery images wrote.
     pub async fn snapshot_image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
+        // Only the control state shows whether the last attempt became a snapshot: the leader publishes checkpoints.
+        if let Some((name, count)) = &self.last_snapshot_attempt {
+            let state = self.set.state()?;
+            let mut published = state.snapshots_of(&self.set.id).filter_map(|(_, s)| s.image.as_ref());
+            if published.any(|image| image.name == *name) {
+                self.written_at_last_snapshot = *count;
+            }
+        }
         let written = self.image(consistent_from).await?;
-        self.written_at_last_snapshot = self.set.repository.blocks().stats().stored_bytes_written;
+        let count = self.set.repository.blocks().stats().stored_bytes_written;
+        self.last_snapshot_attempt = Some((written.image.name.clone(), count));
         Ok(written)
     }
 

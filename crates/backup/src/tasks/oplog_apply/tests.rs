@@ -9,6 +9,7 @@ use headwater_protocol::slices::OplogSliceHeader;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::replica_set::head_requests::WrittenImage;
 use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, registered, slice};
 use crate::tasks::initial_sync::SyncWork;
 
@@ -55,7 +56,7 @@ async fn store_first_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
     work.set.oplog_slice(frame).await.unwrap();
 }
 
-async fn stored_by_image(work: &mut OplogApplyWork, is_snapshot: bool) -> u64 {
+async fn requested_image(work: &mut OplogApplyWork, is_snapshot: bool) -> WrittenImage {
     let (at_least, (answer, image)) = (at(6).ts, oneshot::channel());
     work.images.push(ImageRequest {
         at_least,
@@ -63,11 +64,32 @@ async fn stored_by_image(work: &mut OplogApplyWork, is_snapshot: bool) -> u64 {
         answer,
     });
     work.step().await.unwrap();
-    image.await.unwrap().stored_bytes
+    image.await.unwrap()
+}
+
+async fn publish_snapshot(set: &ReplicaSetContext, written: WrittenImage) {
+    let (record, id) = (set.record().unwrap().1, snapshot::new_id(&set.ctx.host).unwrap());
+    let request = Command::RequestSnapshot {
+        set: set.id.clone(),
+        id: id.clone(),
+        incarnation: record.incarnation,
+        reason: "demand".to_owned(),
+        asked_ms: set.ctx.now_ms(),
+    };
+    submit(&set.ctx.control, request).await.unwrap();
+    let complete = Command::CompleteSnapshot {
+        set: set.id.clone(),
+        id,
+        epoch: record.epoch,
+        image: written.image,
+        stored_bytes: written.stored_bytes,
+        completed_ms: set.ctx.now_ms(),
+    };
+    submit(&set.ctx.control, complete).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_snapshot_counts_what_recovery_images_stored_before_it() {
+async fn a_snapshot_counts_what_recovery_images_and_failed_attempts_stored_before_it() {
     let mut work = after_initial_sync().await;
     let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
     let insert = rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 2, "text": "x".repeat(10_000) } };
@@ -79,9 +101,14 @@ async fn a_snapshot_counts_what_recovery_images_stored_before_it() {
     work.publish_recovery_image().await.unwrap();
     assert!(in_store() > before);
     // A groom requests such an image.
-    stored_by_image(&mut work, false).await;
-    assert_eq!(stored_by_image(&mut work, true).await, in_store() - before);
-    assert_eq!(stored_by_image(&mut work, true).await, 0);
+    requested_image(&mut work, false).await;
+    assert_eq!(requested_image(&mut work, true).await.stored_bytes, in_store() - before);
+    let retried = requested_image(&mut work, true).await;
+    assert_eq!(retried.stored_bytes, in_store() - before);
+    publish_snapshot(&set, retried).await;
+    for _attempt in 0..2 {
+        assert_eq!(requested_image(&mut work, true).await.stored_bytes, 0);
+    }
 }
 
 #[tokio::test]
