@@ -1,16 +1,16 @@
 //! The actor that notifies people while this daemon has no leader. No alert can be committed then, so this one is kept in a
-//! state of its own, in memory.
+//! state of its own, in memory. The node keeps a copy, so that a rebuilt actor still resolves the incident.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_backup::notifier::Notifier;
 use headwater_cluster::{Command, Level, State, apply};
 use tokio::time::Instant;
 
+use crate::node::Node;
 use crate::tree::{Place, Role, Steps, Supervised};
 
 /// A fraction of the shortest `alerts.nodeDown`.
@@ -27,19 +27,21 @@ impl Actor for LeaderAlarm {
 impl Supervised for LeaderAlarm {
     const NAME: &'static str = "leader alarm";
     const ROLE: Role = Role::Patient;
-    type Given = NodeContext;
+    type Given = Node;
     type Work = Watching;
 
-    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(node: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        let (ctx, alerts) = (&node.ctx, node.own_alerts.lock().clone());
         let watching = Watching {
             led: Instant::now(),
             own: State {
                 cluster: ctx.tuning.cluster.clone(),
                 level: Level::OWN,
+                alerts,
                 ..State::default()
             },
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
-            ctx,
+            node,
         };
         Ok(LeaderAlarm(Steps::new(watching, place)))
     }
@@ -50,7 +52,7 @@ impl Supervised for LeaderAlarm {
 }
 
 pub(crate) struct Watching {
-    ctx: NodeContext,
+    node: Node,
     /// When this daemon last had a leader.
     led: Instant,
     own: State,
@@ -59,7 +61,7 @@ pub(crate) struct Watching {
 
 impl Work for Watching {
     async fn step(&mut self) -> Result<NextStep, Fault> {
-        let (ctx, id) = (&self.ctx, NO_LEADER.to_owned());
+        let (ctx, id) = (&self.node.ctx, NO_LEADER.to_owned());
         if ctx.control.leader().is_some() {
             self.led = Instant::now();
             apply(
@@ -88,9 +90,12 @@ impl Work for Watching {
                 },
             );
         }
+        // The copy has the alert before any channel does.
+        self.node.own_alerts.lock().clone_from(&self.own.alerts);
         for command in self.notifier.round(&self.own).await {
             apply(&mut self.own, &command);
         }
+        self.node.own_alerts.lock().clone_from(&self.own.alerts);
         Ok(NextStep::After(CHECK_EVERY))
     }
 }

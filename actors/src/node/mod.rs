@@ -11,16 +11,18 @@ mod pulse;
 pub mod store_guard;
 mod supervisor;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use headwater_backup::base::context::NodeContext;
 use headwater_cluster::Addresses;
-use headwater_cluster::alerts::AlertInputs;
+use headwater_cluster::alerts::{Alert, AlertInputs};
 use headwater_host::Lane;
 use headwater_host::real::TlsAcceptor;
 use headwater_protocol::agent::Refusal;
 use headwater_store::objects::Objects;
+use parking_lot::Mutex;
 
 use crate::deployment::ownership::Ownership;
 use crate::leader::Leadership;
@@ -47,6 +49,8 @@ pub struct Node {
     pub store: Arc<StoreStatus>,
     /// Whether it leads.
     pub leadership: Arc<Leadership>,
+    /// The alerts that it cannot commit, because it has no leader.
+    pub(crate) own_alerts: Arc<Mutex<BTreeMap<String, Alert>>>,
     /// The replica sets that it owns.
     pub ownership: Arc<Ownership>,
     /// The root of the tree.
@@ -77,6 +81,7 @@ impl Node {
         let member = Arc::new(Member::new(ctx.clone()));
         let leadership = Arc::new(Leadership::new(member.clone()));
         Node {
+            own_alerts: Arc::default(),
             peers: Arc::new(Peers::new(member.clone())),
             agents: Arc::new(Agents::new(leadership.clone())),
             store: Arc::new(StoreStatus::new(ctx.clone())),

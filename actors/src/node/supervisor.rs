@@ -132,7 +132,7 @@ impl Children {
                 .map(|tls| tree.supervise_timer::<CertificateReloader>((node.ctx.host.clone(), tls))),
         );
         if !node.ctx.tuning.channels.all.is_empty() {
-            permanent.push(tree.supervise_timer::<LeaderAlarm>(node.ctx.clone()));
+            permanent.push(tree.supervise_timer::<LeaderAlarm>(node.clone()));
         }
         Children {
             seen: node.ctx.control.state(),

@@ -119,6 +119,7 @@ impl Api {
             leadership,
             ownership,
             tree,
+            ..
         } = node;
         let router = Arc::new(Router { ctx: ctx.clone(), own });
         let access = Arc::new(Access { ctx: ctx.clone() });
