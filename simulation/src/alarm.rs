@@ -62,7 +62,7 @@ impl Pager {
     }
 
     /// Waits until the last news of an alert whose id begins like this is that event.
-    async fn until(&self, event: AlertEvent, id: &str) -> Result<(), Violation> {
+    pub(crate) async fn until(&self, event: AlertEvent, id: &str) -> Result<(), Violation> {
         let began = Instant::now();
         while self
             .0

@@ -59,10 +59,11 @@ pub fn adapt(draw: &mut Draw) {
 }
 
 fn keeps_all(draw: &Draw) -> bool {
-    draw.seed.is_multiple_of(2)
+    draw.short_window.is_none() || draw.seed.is_multiple_of(2)
 }
 
-/// The setting of a daemon. In half of the seeds the copy keeps nothing either, so that it is groomed all the time.
+/// The setting of a daemon. In half of the seeds whose first store keeps nothing, neither does the copy, so that it is
+/// groomed all the time.
 pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
     let days = if keeps_all(draw) { 30 } else { 0 };
     CopyTarget {
@@ -83,7 +84,7 @@ pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
 /// A state of the copy, and what the status had said of it a moment before.
 type Saved = (Vec<CopiedSet>, MemoryObjects);
 
-async fn save(world: &World, copy: &Store) -> Saved {
+pub(crate) async fn save(world: &World, copy: &Store) -> Saved {
     let shown = user_actions::status(world, 0)
         .await
         .and_then(|mut status| status.copies.pop());
@@ -254,7 +255,7 @@ async fn serve(parts: &Parts, host: Host, life: KillSwitch, objects: Arc<dyn Obj
 }
 
 /// Restores from a saved copy, which must reach as far as the status had shown. Returns what it offers.
-async fn judge(world: &World, (shown, objects): Saved) -> Result<Option<Timeline>, Violation> {
+pub(crate) async fn judge(world: &World, (shown, objects): Saved) -> Result<Option<Timeline>, Violation> {
     if shown.iter().all(|set| set.snapshots == 0) && !objects.contents().keys().any(|key| key.contains("/images/")) {
         return Ok(None);
     }

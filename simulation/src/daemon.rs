@@ -8,10 +8,12 @@ use headwater_backup::base::settings::{GroomRules, Tuning};
 use headwater_cluster::{Addresses, Control, Program};
 use headwater_config::{Settings, Sources};
 use headwater_host::memory::MemoryDisk;
+use headwater_host::real::TlsAcceptor;
 use headwater_host::{ExitReason, Host, Kv};
 use headwater_model::{BackupState, KeyRole};
 use headwater_protocol::admin::Status;
 use headwater_protocol::internal::ClusterKey;
+use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::open::{Opened, StoreUris};
 use headwater_store::objects::Objects;
 use headwater_store::oplog_store::MergeSettings;
@@ -43,6 +45,8 @@ pub(crate) struct Run {
     /// The key of a value on that disk with a flipped bit.
     pub(crate) rotten: Option<Vec<u8>>,
     pub(crate) tuning: TuningDraw,
+    pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) locked_buckets: Vec<S3Bucket>,
     /// Whether it acts as a release with feature level 1.
     pub(crate) old: bool,
     pub(crate) parts: Parts,
@@ -91,7 +95,7 @@ impl Run {
             },
             places: StoreUris::one(settings.store.clone()),
             network: Arc::new(wire.clone()),
-            tls: None,
+            tls: self.tls.clone(),
             scratch: None,
         };
         let options = StartOptions {
@@ -170,6 +174,7 @@ impl Run {
             .map(|store| store.door(life.clone(), self.process));
         Tuning {
             channels: self.parts.pager.as_ref().map(Pager::channels).unwrap_or_default(),
+            locked_buckets: self.locked_buckets.clone(),
             copies: copy.map(|store| crate::copy::target(&self.parts.draw, store)).collect(),
             memtable_bytes: match mutants::is(Mutant::MemtableUnbounded) {
                 true => 1 << 40,

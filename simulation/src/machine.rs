@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use futures::FutureExt;
 use headwater_cluster::codec;
 use headwater_host::memory::MemoryDisk;
+use headwater_host::real::TlsAcceptor;
 use headwater_host::{Kv, Op};
+use headwater_store::backend::bucket::S3Bucket;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -45,6 +47,10 @@ pub struct Machine {
     founder: bool,
     /// The settings from its next start on.
     pub tuning: TuningDraw,
+    /// The certificate that its next daemon reloads.
+    pub tls: Option<TlsAcceptor>,
+    /// The buckets whose locks its next daemon extends.
+    pub locked_buckets: Vec<S3Bucket>,
     /// When an old daemon is upgraded.
     upgrade: Upgrade,
     yesterday: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
@@ -82,6 +88,8 @@ impl Machine {
             process: None,
             founder: at == 0,
             tuning,
+            tls: None,
+            locked_buckets: Vec::new(),
             upgrade,
             yesterday: None,
             disks: 0,
@@ -109,6 +117,8 @@ impl Machine {
             owner: (self.at, self.disks),
             rotten: self.rotten.as_ref().map(|(key, _)| key.clone()),
             tuning: self.tuning,
+            tls: self.tls.clone(),
+            locked_buckets: self.locked_buckets.clone(),
             old: self.is_old(),
             parts: parts.clone(),
         };

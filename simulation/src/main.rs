@@ -75,6 +75,9 @@ struct Flags {
     /// Faults strike within an initial sync, a transaction and a change of the members
     #[arg(long, group = "story")]
     rare_moments: bool,
+    /// The actors of object locks, TLS, a second copy and alert channels panic
+    #[arg(long, group = "story")]
+    optional_actors: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -125,6 +128,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.half_begun, Drill::HalfBegun),
         (flags.old_damage, Drill::OldDamage),
         (flags.rare_moments, Drill::RareMoments),
+        (flags.optional_actors, Drill::OptionalActors),
         (flags.uploads, Drill::Uploads),
     ];
     Arguments {
@@ -162,6 +166,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::OldDamage) => " --old-damage",
         Some(Drill::Uploads) => " --uploads",
         Some(Drill::RareMoments) => " --rare-moments",
+        Some(Drill::OptionalActors) => " --optional-actors",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

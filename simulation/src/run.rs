@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active, rare_moments,
-    store_drill, time, trace, trash, user_actions,
+    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active,
+    optional_actors, rare_moments, store_drill, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -60,6 +60,8 @@ pub enum Drill {
     Alarm,
     /// See [`rare_moments`].
     RareMoments,
+    /// See [`optional_actors`].
+    OptionalActors,
 }
 
 /// The result of a run.
@@ -163,6 +165,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
+        Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -181,6 +184,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
+        Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

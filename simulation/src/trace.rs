@@ -75,14 +75,18 @@ pub const MARKS: &[&str] = &[
     "panic: agent registry",
     "panic: alert monitor",
     "panic: catalog writer",
+    "panic: certificate reloader",
     "panic: check",
     "panic: checkpoint coordinator",
+    "panic: copier",
     "panic: deployment supervisor",
     "panic: disk monitor",
     "panic: failure detector",
     "panic: feature level",
     "panic: groom",
+    "panic: leader alarm",
     "panic: leader supervisor",
+    "panic: lock keeper",
     "panic: membership",
     "panic: node supervisor",
     "panic: oplog apply",
@@ -267,10 +271,11 @@ struct Line(String);
 
 impl Visit for Line {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        if field.name() == "message" {
-            self.0.insert_str(0, &format!("{value:?}"));
-        } else {
-            let _ = write!(self.0, " {}={value:?}", field.name());
+        match field.name() {
+            "message" => self.0.insert_str(0, &format!("{value:?}")),
+            // A certificate is in a temporary directory, whose name differs from run to run.
+            "cert" => {}
+            name => _ = write!(self.0, " {name}={value:?}"),
         }
     }
 }

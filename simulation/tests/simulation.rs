@@ -64,7 +64,14 @@ fn none_failed(outcomes: &[Outcome]) {
 
 fn with_drills(seeds: std::ops::Range<u64>) -> Vec<Outcome> {
     let mut outcomes = all(seeds, SWARM);
-    for drill in [Drill::HalfBegun, Drill::OldDamage, Drill::RareMoments].map(Some) {
+    for drill in [
+        Drill::HalfBegun,
+        Drill::OldDamage,
+        Drill::RareMoments,
+        Drill::OptionalActors,
+    ]
+    .map(Some)
+    {
         outcomes.extend(all(0..2, Options { drill, ..SWARM }));
     }
     outcomes

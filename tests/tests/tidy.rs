@@ -127,7 +127,7 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("bincode", &["cluster"]),
     ("sled", &["host"]),
     ("mongodb", &["agent", "mongo", "restore", "store", "testkit", "tests"]),
-    ("object_store", &["store"]),
+    ("object_store", &["store", "simulation"]),
     ("ring", &["store", "tests", "wire"]),
     ("rustls", &["host"]),
     ("tokio-rustls", &["host"]),

@@ -22,10 +22,12 @@ const SIGNATURE_LASTS: Duration = Duration::from_secs(15 * 60);
 /// A store in a bucket with the S3 API, with the versions of its objects.
 #[derive(Clone)]
 pub struct S3Bucket {
-    pub(super) store: AmazonS3,
-    pub(super) http: HttpClient,
+    /// Signs the requests.
+    pub store: AmazonS3,
+    /// Sends them; the simulation passes its own.
+    pub http: HttpClient,
     /// Empty, or with a `/` at its end.
-    pub(super) prefix: String,
+    pub prefix: String,
     /// Its URI without secrets.
     pub shown: String,
 }
