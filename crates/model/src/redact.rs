@@ -27,6 +27,11 @@ pub fn text(text: &str) -> String {
     without_keys(&(out + rest))
 }
 
+/// A quick check of a JSON document or a URL before it is decoded. If it is false, [`has_secret`] is false for every part.
+pub fn may_have_secret(encoded: &str) -> bool {
+    ["://", "hw_", "\\", "%"].iter().any(|sign| encoded.contains(sign))
+}
+
 /// Whether a text has an API key, or a connection string with a password.
 pub fn has_secret(text: &str) -> bool {
     let mut uris = std::iter::successors(split_at_uri(text), |(_, _, after)| split_at_uri(after));
@@ -136,6 +141,17 @@ fn without_options(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_quick_check_passes_no_secret_in_any_encoding() {
+        let uris = ["mongodb://u:p@h", r"mongodb:\/\/u:p@h", "mongodb%3A%2F%2Fu:p@h"].map(str::to_owned);
+        let keys = ["hw_", r"hw\u005f", "h%77_"].map(|start| format!("{start}01234567_{}", "a".repeat(64)));
+        assert!(has_secret(&uris[0]) && has_secret(&keys[0]));
+        for encoded in uris.iter().chain(&keys) {
+            assert!(may_have_secret(encoded), "{encoded}");
+        }
+        assert!(!may_have_secret(r#"{"agent":"a1","members":["db-1:27017"]}"#));
+    }
 
     #[test]
     fn text_is_shown_without_the_secrets_in_it() {

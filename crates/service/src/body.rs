@@ -128,7 +128,9 @@ pub(crate) async fn call(
 /// Reads JSON.
 pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
     let bytes = read(payload, declared(req), JSON_MAX_BYTES).await?;
-    if let Ok(mut value) = serde_json::from_slice(&bytes) {
+    if str::from_utf8(&bytes).is_ok_and(headwater_model::redact::may_have_secret)
+        && let Ok(mut value) = serde_json::from_slice(&bytes)
+    {
         // Agents relay what their sources say, which must never stop a backup.
         if !req.path().starts_with("/agent/") {
             secrets::reject_in_json(&value, "")?;

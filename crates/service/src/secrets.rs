@@ -19,13 +19,12 @@ const EXEMPT: [&str; 7] = [
 
 /// Checks the path and the query.
 pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), Refusal> {
+    let url = http.uri().to_string();
+    if !redact::may_have_secret(&url) {
+        return Ok(());
+    }
     // The URL is read as the name of one parameter, in order to decode it.
-    let url = http
-        .uri()
-        .to_string()
-        .replace('+', "%2B")
-        .replace('=', "%3D")
-        .replace('&', "%26");
+    let url = url.replace('+', "%2B").replace('=', "%3D").replace('&', "%26");
     match web::Query::<Vec<(String, String)>>::from_query(&url) {
         Ok(decoded) if decoded.iter().any(|(url, _)| redact::has_secret(url)) => Err(misplaced("the URL")),
         _ => Ok(()),
