@@ -217,6 +217,11 @@ pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
 pub const IDLE_POLLS_PER_SECOND: u64 = 250;
 /// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
 pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
+/// Idle recovery images and rounds of the groom wait one interval for every so many replica sets, since each writes to the
+/// cluster's one Raft log. At one a minute, this many take about a hundredth of a core…
+pub const SETS_PER_UPKEEP_INTERVAL: usize = 100;
+/// …but no more intervals than this. A new owner then replays 30 no-ops, a tenth of the slices of a busy replica set.
+pub const UPKEEP_INTERVALS_MAX: usize = 5;
 
 /// Second copies of one cluster. The leader reads every new block once for each.
 pub const COPIES_MAX: usize = 4;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
-use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::Objects;
@@ -64,6 +64,12 @@ impl NodeContext {
     /// The wall clock, in milliseconds since 1970.
     pub fn now_ms(&self) -> i64 {
         self.host.clock.now_ms()
+    }
+
+    /// How many of its usual intervals periodic work may wait if no backup depends on it. More than one only in large clusters.
+    pub(crate) fn upkeep_intervals(&self) -> u32 {
+        let sets = self.control.state().replica_sets.len();
+        (sets / limits::SETS_PER_UPKEEP_INTERVAL).clamp(1, limits::UPKEEP_INTERVALS_MAX) as u32
     }
 
     /// Fails if there is no such deployment.

@@ -15,6 +15,7 @@ use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
+use headwater_oplog::entry::{Entry, Op};
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
@@ -41,6 +42,8 @@ pub struct OplogApplyWork {
     held: Option<OplogSlice>,
     recovery_image_at: Optime,
     recovery_image_ms: i64,
+    /// Whether the slices since the recovery image had only no-ops.
+    is_idle: bool,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
@@ -107,6 +110,7 @@ impl OplogApplyWork {
             held: None,
             recovery_image_at: recovery_image.at,
             recovery_image_ms,
+            is_idle: true,
             has_repairs_until: applied,
             oplog: stores.oplog,
             next_look: Instant::now(),
@@ -130,12 +134,13 @@ impl OplogApplyWork {
         self.set.image_published(&written.image);
         drop(written.unsettled);
         self.recovery_image_at = self.head.head.applied();
-        (self.recovery_image_ms, self.is_retry) = (self.set.ctx.now_ms(), false);
+        (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
         Ok(())
     }
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+        self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
@@ -380,7 +385,17 @@ impl OplogApplyWork {
         // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
         // No-ops count as news too, since snapshots age by the position of this image.
         let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
-        let due_ms = self.recovery_image_ms + self.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
+        // A new image also replaces a damaged one, and spares a new owner damaged oplog.
+        let (ctx, state) = (&self.set.ctx, self.set.ctx.control.state());
+        let is_sound = state
+            .integrity_of(&self.set.id)
+            .is_none_or(|known| known.damage.is_empty());
+        let intervals = if self.is_idle && is_sound {
+            ctx.upkeep_intervals()
+        } else {
+            1
+        };
+        let due_ms = self.recovery_image_ms + i64::from(intervals) * ctx.tuning.recovery_image_seconds as i64 * 1000;
         // The image may be what failed, so the head has recovered only once it has written one.
         has_news.then(|| {
             if self.is_retry && is_caught_up {
@@ -408,6 +423,11 @@ impl OplogApplyWork {
         self.next_look = now + self.looks.next_pause();
         Ok(is_found)
     }
+}
+
+/// Whether the entry changes nothing but the position of a head.
+fn is_plain_noop(entry: &[u8]) -> bool {
+    Entry::read(entry).is_ok_and(|entry| entry.op == Op::Noop && entry.ns.is_empty() && entry.filter.is_none())
 }
 
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.

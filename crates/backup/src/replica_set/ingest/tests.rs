@@ -29,6 +29,13 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
     let kv = Arc::new(MemoryDisk::new().open());
     let control = Control::start(&host, kv, node, Settings::single(node)).await.unwrap();
     let id: ReplicaSetId = "shop/rs0".parse().unwrap();
+    register(&control, &id).await;
+    let epoch = control.state().replica_sets[&id].epoch;
+    let ctx = NodeContext::new(host, control, Arc::new(MemoryObjects::new()), Tuning::default());
+    ReplicaSetContext::open(ctx, id, epoch).await.unwrap()
+}
+
+pub(crate) async fn register(control: &Control, id: &ReplicaSetId) {
     let add = Command::AddDeployment {
         name: id.deployment().clone(),
         uri: "mongodb://h".into(),
@@ -40,15 +47,12 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
     };
     let register = Command::RegisterReplicaSet {
         set: id.clone(),
-        node,
+        node: control.node(),
         source_version: "6.0.5".into(),
     };
     for command in [add, register] {
-        submit(&control, command).await.unwrap();
+        submit(control, command).await.unwrap();
     }
-    let epoch = control.state().replica_sets[&id].epoch;
-    let ctx = NodeContext::new(host, control, Arc::new(MemoryObjects::new()), Tuning::default());
-    ReplicaSetContext::open(ctx, id, epoch).await.unwrap()
 }
 
 async fn opened(set: &ReplicaSetContext) -> OpenReply {

@@ -144,7 +144,7 @@ impl Work for GroomWork {
         }
         self.remove_condemned(&state, &record).await?;
         leftovers::remove(&self.set, &mut self.emptied).await?;
-        self.next = now + self.set.ctx.tuning.maintenance_interval();
+        self.next = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
         match self.decide(&state, &record, asked).await? {
             Decision::Wait { why } => self.set.live_status.set_groom_decision(why),
             Decision::Run { why } => {

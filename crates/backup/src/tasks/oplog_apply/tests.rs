@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::replica_set::head_requests::WrittenImage;
-use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, registered, slice};
+use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, register, registered, slice};
 use crate::tasks::initial_sync::SyncWork;
 
 async fn after_transfer() -> Arc<ReplicaSetContext> {
@@ -39,17 +39,19 @@ async fn after_initial_sync() -> OplogApplyWork {
     OplogApplyWork::build(set, false).await.unwrap()
 }
 
-async fn store_first_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
+async fn store_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
+    let tip = work.oplog.tip().await.unwrap().unwrap();
+    let time = tip.after.ts.seconds() + 1;
     let header = OplogSliceHeader {
         replica_set: work.set.id.clone(),
         incarnation: work.head.incarnation,
-        previous: at(5),
-        previous_slice: String::new(),
-        first: at(6),
-        last: at(6),
+        previous: tip.after,
+        previous_slice: tip.previous_slice,
+        first: at(time),
+        last: at(time),
         count: 1,
     };
-    entry.append(cstr!("ts"), Timestamp { time: 6, increment: 1 });
+    entry.append(cstr!("ts"), Timestamp { time, increment: 1 });
     entry.append(cstr!("t"), 1_i64);
     entry.append(cstr!("v"), 2);
     let frame = frame::seal(FrameKind::OplogSlice, &header, entry.as_bytes()).unwrap();
@@ -93,7 +95,7 @@ async fn a_snapshot_counts_what_recovery_images_and_failed_attempts_stored_befor
     let mut work = after_initial_sync().await;
     let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
     let insert = rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 2, "text": "x".repeat(10_000) } };
-    store_first_entry(&work, insert).await;
+    store_entry(&work, insert).await;
     let set = work.set.clone();
     let in_store = || set.repository.blocks().stats().stored_bytes_written;
     let before = in_store();
@@ -116,7 +118,7 @@ async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_s
     let mut work = after_initial_sync().await;
     let (set, former) = (work.set.clone(), work.head.incarnation);
     let unknown = rawdoc! { "op": "c", "ns": "shop.$cmd", "o": { "ofTheFuture": "c" } };
-    store_first_entry(&work, unknown).await;
+    store_entry(&work, unknown).await;
     assert!(matches!(work.step().await, Err(Fault::Blocked(_))));
     assert!(set.record().unwrap().1.head_stop().is_some());
     drop(work);
@@ -143,4 +145,28 @@ async fn a_former_sync_does_not_end_the_transfer_of_the_next_incarnation() {
     let (_, record) = set.record().unwrap();
     assert_eq!((record.phase, record.sync_stop), (Phase::Transferring, None));
     set.sync_slice(slice(&set)).await.unwrap();
+}
+
+/// Applies the entry one interval later, and returns whether a recovery image has it then.
+async fn gets_an_image(work: &mut OplogApplyWork, entry: &RawDocumentBuf) -> bool {
+    store_entry(work, entry.clone()).await;
+    work.recovery_image_ms -= work.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
+    work.step().await.unwrap();
+    work.set.record().unwrap().1.recovery_image.unwrap().at == work.head.head.applied()
+}
+
+#[tokio::test]
+async fn only_the_no_ops_of_a_large_cluster_wait_longer_for_a_recovery_image() {
+    let mut work = after_initial_sync().await;
+    let noop = rawdoc! { "op": "n", "ns": "", "o": { "msg": "periodic noop" } };
+    assert!(gets_an_image(&mut work, &noop).await);
+    for number in 0..600 {
+        register(&work.set.ctx.control, &format!("shop-{number}/rs0").parse().unwrap()).await;
+    }
+    let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
+    let insert = rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 2 } };
+    assert!(gets_an_image(&mut work, &insert).await);
+    for is_due in [false, false, false, false, true] {
+        assert_eq!(gets_an_image(&mut work, &noop).await, is_due);
+    }
 }
