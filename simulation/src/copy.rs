@@ -84,14 +84,16 @@ pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
 /// A state of the copy, and what the status had said of it a moment before.
 type Saved = (Vec<CopiedSet>, MemoryObjects);
 
-pub(crate) async fn save(world: &World, copy: &Store) -> Saved {
+/// What the status says of the copy.
+pub(crate) async fn shown(world: &World) -> Vec<CopiedSet> {
     let shown = user_actions::status(world, 0)
         .await
         .and_then(|mut status| status.copies.pop());
-    (
-        shown.map(|shown| shown.replica_sets).unwrap_or_default(),
-        MemoryObjects::holding(copy.bare().contents()),
-    )
+    shown.map(|shown| shown.replica_sets).unwrap_or_default()
+}
+
+pub(crate) async fn save(world: &World, copy: &Store) -> Saved {
+    (shown(world).await, MemoryObjects::holding(copy.bare().contents()))
 }
 
 async fn disturb(world: &World, copy: &Store) -> Vec<Saved> {
@@ -199,7 +201,7 @@ async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
     {
         world.parts.oracle.may_vanish(&snapshot.id);
     }
-    let (shown, _) = save(world, copy).await;
+    let shown = shown(world).await;
     user_actions::ask(world, 0, UserRequest::RemoveDeployment(name)).await;
     sleep(SETTLES).await;
     time::skip(Duration::from_hours(400 * 24));

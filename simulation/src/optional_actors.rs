@@ -123,7 +123,7 @@ async fn interrupt_copy(world: &World, rng: &mut StdRng) -> Result<(), Violation
     let (_, source) = world.parts.sets().pop().ok_or_else(|| failed("there is no source"))?;
     let newest = crate::drill::newest(&source);
     let has_caught_up = async || {
-        let (sets, _) = copy::save(world, store).await;
+        let sets = copy::shown(world).await;
         sets.iter().any(|set| set.restorable_to.map(Into::into) > Some(newest))
     };
     until("the copy", has_caught_up).await?;
