@@ -5,8 +5,10 @@ use std::time::Duration;
 use headwater_model::limits;
 
 /// The polls of many idle streams begin together at these ticks of the clock, so that threads wake less often.
-/// A tick has 50 polls of 1000 streams, which is within [`limits::SERVICE_CALLS_AT_ONCE`].
+/// A tick has 50 polls of 1000 streams, which is within [`limits::SERVICE_CALLS_AT_ONCE`] even without batches.
 const TICK_MS: u64 = 100;
+/// How long a batch waits for more reports. Its answer should arrive within the tick, or the streams would miss their next one.
+pub const BATCH_OPEN_FOR: Duration = Duration::from_millis(TICK_MS / 2);
 
 /// How long a stream waits after a poll that brought no work. Polls are most of what an idle stream costs the agent, the
 /// service and the source.
@@ -15,6 +17,11 @@ pub fn idle_poll_pause(streams: usize, usual: Duration, now_ms: i64) -> Duration
     let longest_ms = shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS);
     let past_tick_ms = (now_ms.unsigned_abs() + longest_ms) % TICK_MS;
     usual.max(Duration::from_millis(longest_ms.saturating_sub(past_tick_ms)))
+}
+
+/// Whether idle streams send their reports in batches: only if they are so many that they poll together.
+pub fn batches_polls(streams: usize, usual: Duration) -> bool {
+    idle_poll_pause(streams, usual, 0) > usual
 }
 
 /// A warning with its cure, if so many streams may need more open files than `limit`.
@@ -43,6 +50,8 @@ mod tests {
         let next = |streams, now| now + idle_poll_pause(streams, Duration::from_millis(500), now).as_millis() as i64;
         assert_eq!([7, 99, 101].map(|now| next(1000, now)), [2000, 2000, 2100]);
         assert_eq!([7, 99, 101].map(|now| next(1, now)), [507, 599, 601]);
+        let batches = |streams| batches_polls(streams, Duration::from_millis(500));
+        assert_eq!([1, 149, 150].map(batches), [false, false, true]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bson::{RawDocumentBuf, rawdoc};
+use futures::FutureExt;
 use headwater_model::limits;
 use headwater_protocol::agent::{FetchRequest, Looked, NoopEntry, NoopOrder, PollRequest};
 use tokio::time::Instant;
@@ -36,6 +37,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
     let mut ordered: Option<Instant> = None;
     let mut looked = Looked::default();
+    let mut has_idled = false;
     loop {
         position::record(ctx).await;
         let state = ctx.status.snapshot();
@@ -58,7 +60,14 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             filter: ctx.filter.clone(),
         };
         let asked = Instant::now();
-        let reply = ctx.service.poll(&ctx.set, request);
+        // Somebody may wait for any other report.
+        let is_batched = std::mem::take(&mut has_idled)
+            && request.fault.is_none()
+            && capacity::batches_polls(ctx.service.streams(), ctx.settings.poll_every);
+        let reply = match is_batched {
+            true => ctx.service.poll_in_batch(&ctx.set, request).left_future(),
+            false => ctx.service.poll(&ctx.set, request).right_future(),
+        };
         let Ok(reply) = tokio::time::timeout(STALE_AFTER, reply).await else {
             continue;
         };
@@ -71,7 +80,8 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         if !reply.fetch.is_empty() || reply.compare.is_some() || reply.balancer.is_some() || reply.noop.is_some() {
             ordered = Some(asked);
         }
-        let pause = match ordered.is_none_or(|at| at.elapsed() > IDLE_AFTER) {
+        let is_idle = ordered.is_none_or(|at| at.elapsed() > IDLE_AFTER);
+        let pause = match is_idle {
             true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms()),
             false => ctx.settings.poll_every,
         };
@@ -103,7 +113,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             continue;
         }
         // A comparison waits for its report, so that ends the pause.
-        let _ = tokio::time::timeout(pause, comparisons.ended()).await;
+        has_idled = tokio::time::timeout(pause, comparisons.ended()).await.is_err() && is_idle;
     }
 }
 

@@ -4,6 +4,8 @@
 //! long as it takes. The protocol makes all calls harmless to repeat. The caller gets an answer, or a [`Refusal`] that
 //! a retry would not change.
 
+mod polls;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,13 +15,11 @@ use bytes::Bytes;
 use headwater_host::{Backoff, Host};
 use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{
-    Accepted, OpenReply, OpenRequest, OplogAck, OrdersReply, OrdersRequest, PollReply, PollRequest, Refusal,
-    RefusalKind, SyncEnd,
+    Accepted, OpenReply, OpenRequest, OplogAck, OrdersReply, OrdersRequest, Refusal, RefusalKind, SyncEnd,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use crate::settings::AgentSettings;
 
@@ -54,6 +54,7 @@ pub struct Service {
     /// The permits of each [`Queue`].
     permits: Arc<[Semaphore; 5]>,
     streams: Arc<AtomicUsize>,
+    batch: Arc<polls::OpenBatch>,
 }
 
 /// Calls wait for their turn, so that connections do not grow with streams. Each kind has its own queue: initial syncs
@@ -174,6 +175,7 @@ impl Service {
             host,
             permits: Arc::new(std::array::from_fn(|_| Semaphore::new(limits::SERVICE_CALLS_AT_ONCE))),
             streams: Arc::default(),
+            batch: Arc::default(),
         })
     }
 
@@ -222,17 +224,6 @@ impl Service {
     /// `POST …/documents`.
     pub async fn documents(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
         self.call(Queue::Documents, &path(set, "documents"), FRAME, frame).await
-    }
-
-    /// `POST …/poll`. The service takes a report for the present state, so each attempt updates its times.
-    pub async fn poll(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
-        let (written, silent_ms) = (Instant::now(), request.source_silent_ms);
-        let body = || {
-            request.source_silent_ms = silent_ms + written.elapsed().as_millis() as u64;
-            request.clock_ms = request.clock_ms.map(|_| self.host.clock.now_ms());
-            json(&request)
-        };
-        self.call_with(Queue::Reports, &path(set, "poll"), JSON, body).await
     }
 
     async fn call<R: DeserializeOwned>(
@@ -297,6 +288,7 @@ fn path(set: &ReplicaSetId, call: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use headwater_protocol::agent::PollRequest;
     use tokio::io::{AsyncBufReadExt, BufReader};
 
     use super::*;
@@ -341,7 +333,7 @@ mod tests {
         assert_eq!(judge(204, b""), Verdict::Answered);
     }
 
-    async fn listener_and_client() -> (tokio::net::TcpListener, Service) {
+    pub(super) async fn listener_and_client() -> (tokio::net::TcpListener, Service) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let settings = AgentSettings::new(vec![format!("http://{}", listener.local_addr().unwrap())], "key", "a");
         let http = Arc::new(crate::http::Http::new(&settings).unwrap());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::join_all;
 use headwater_actors::leader::Leadership;
 use headwater_actors::node::agent_registry::Agents;
 use headwater_actors::node::failure_detector::Peers;
@@ -18,12 +19,15 @@ use headwater_backup::replica_set::health;
 use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{
-    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, Refusal, RefusalKind,
+    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, Refusal, RefusalKind,
 };
 use serde::de::DeserializeOwned;
 
 use crate::router::Router;
 use crate::router::{LONG, SHORT};
+
+/// How long a slow owner may delay the other reports of a batch. They all stay within [`health::REPORTS_WITHIN`].
+const BATCH_WITHIN: Duration = Duration::from_millis(500);
 
 /// Gives agents their orders, and takes their data.
 pub struct Ingest {
@@ -118,6 +122,20 @@ impl Ingest {
             _ => LONG,
         };
         self.router.call_owner(set, call, frame, patience).await
+    }
+
+    /// Lets the owners answer a batch of reports.
+    pub async fn polls(&self, batch: PollBatch) -> Result<PollReplies, Refusal> {
+        let most = limits::POLLS_PER_BATCH;
+        if batch.polls.len() > most {
+            return Err(Refusal::invalid(format!("the batch has over {most} reports; split it")));
+        }
+        let replies = batch.polls.into_iter().map(async |(set, report)| {
+            let reply = self.call_of_agent(&set, PeerRequest::Poll(set.clone(), report), Bytes::new());
+            tokio::time::timeout(BATCH_WITHIN, reply).await.ok()?.ok()
+        });
+        let replies = join_all(replies).await;
+        Ok(PollReplies { replies })
     }
 
     /// An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.

@@ -213,7 +213,9 @@ pub const AGENT_OWN_FILES: u64 = 448;
 pub const SERVICE_CALLS_AT_ONCE: usize = 64;
 /// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
 pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
-/// Polls of all idle streams of an agent, which take about a twentieth of a core on each side…
+/// Reports in one request: all that an agent with 4096 idle streams has at one tick of its clock.
+pub const POLLS_PER_BATCH: usize = 256;
+/// Polls of all idle streams of an agent, each of which also queries its source…
 pub const IDLE_POLLS_PER_SECOND: u64 = 250;
 /// …but no stream pauses for longer than this, because a daemon expects a report within five seconds.
 pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;

@@ -10,6 +10,7 @@
 //! | `POST /agent/v1/{deployment}/{set}/oplog` | frame `OplogSlice` → [`OplogAck`] |
 //! | `POST /agent/v1/{deployment}/{set}/documents` | one or more frames `Documents` → [`Accepted`] |
 //! | `POST /agent/v1/{deployment}/{set}/poll` | [`PollRequest`] → [`PollReply`], twice a second |
+//! | `POST /agent/v1/polls` | [`PollBatch`] → [`PollReplies`], for the idle streams of an agent that has many |
 //!
 //! Every request has the header `Authorization: Bearer KEY`. An answer other than 2xx contains a [`Refusal`]. An acknowledgement
 //! means that the data are durable. Repeating a request is harmless and gives the same answer.
@@ -342,6 +343,20 @@ pub struct PollRequest {
     /// The filter with which the stream was opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<NamespaceFilter>,
+}
+
+/// Reports about several replica sets.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PollBatch {
+    /// At most [`headwater_model::limits::POLLS_PER_BATCH`] reports.
+    pub polls: Vec<(ReplicaSetId, PollRequest)>,
+}
+
+/// The answer to a [`PollBatch`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PollReplies {
+    /// One for each report, in their order. `None` if it failed or was slow; the agent then sends it alone, and learns why.
+    pub replies: Vec<Option<PollReply>>,
 }
 
 /// An order to find out at once how far a majority has confirmed the source's oplog.

@@ -35,7 +35,6 @@ pub(crate) struct Endpoint {
     /// The right that a key needs; `None` where no key is needed.
     pub(crate) right: Option<Permission>,
     /// The action, as the command line names it, for the audit log and the log of refused requests.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests read it; the route has a copy"))]
     pub(crate) action: &'static str,
     /// Whether the audit log gets an entry for each request.
     pub(crate) is_audited: bool,

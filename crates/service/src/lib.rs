@@ -81,12 +81,10 @@ fn configure(cfg: &mut web::ServiceConfig) {
 /// Adds the routes of all endpoints, one resource for each path.
 fn routes(cfg: &mut web::ServiceConfig) {
     let mut endpoints = api::endpoints();
-    // actix-web compares a request with one path after the other, so the most frequent come first: polls, then agents' other calls.
+    // actix-web compares a request with one path after the other, so the most frequent come first: all of them are calls of agents.
     endpoints.sort_by_key(|endpoint| {
-        (
-            !endpoint.path.ends_with("/poll"),
-            endpoint.right != Some(Permission::Ship),
-        )
+        let is_frequent = matches!(endpoint.action, "oplog" | "poll" | "polls");
+        (!is_frequent, endpoint.right != Some(Permission::Ship))
     });
     while let Some(first) = endpoints.first() {
         let path = first.path;

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 78] = [
+pub const ROUTES: [(&str, &str, &str); 79] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -87,6 +87,7 @@ pub const ROUTES: [(&str, &str, &str); 78] = [
     ("POST /agent/v1/{deployment}/{set}/oplog", "a frame", "OplogAck"),
     ("POST /agent/v1/{deployment}/{set}/documents", "a frame", "{}"),
     ("POST /agent/v1/{deployment}/{set}/poll", "PollRequest", "PollReply"),
+    ("POST /agent/v1/polls", "PollBatch", "PollReplies"),
 ];
 
 /// The endpoints in `docs/reference/permissions.md`. A test of the service checks that the page is complete.

@@ -1,7 +1,7 @@
 //! Secrets and foreign names in the calls of agents, which the API's description leaves out.
 
 use anyhow::{Result, ensure};
-use headwater_model::Optime;
+use headwater_model::{Optime, limits};
 use headwater_tests::TestEnvironment;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::SECRET;
 use crate::callers::Site;
 
 /// Each call with JSON, with every field that takes text.
-fn calls(agent: &str, deployment: &str) -> [(&'static str, Value); 4] {
+fn calls(agent: &str, deployment: &str) -> [(&'static str, Value); 5] {
     let fault = json!({ "kind": "refused", "detail": "forged", "cure": "forged" });
     let orders = json!({
         "agent": agent, "host": "h", "version": "0.3.0", "scope": [deployment],
@@ -29,6 +29,7 @@ fn calls(agent: &str, deployment: &str) -> [(&'static str, Value); 4] {
     let end = json!({ "incarnation": 1, "stop": Optime::ZERO, "dropped": [] });
     [
         ("orders", orders),
+        ("polls", json!({ "polls": [[format!("{deployment}/rs0"), poll]] })),
         ("own/rs0/poll", poll),
         ("own/rs0/open", open),
         ("own/rs0/sync/end", end),
@@ -39,7 +40,16 @@ fn calls(agent: &str, deployment: &str) -> [(&'static str, Value); 4] {
 fn marked(value: &Value, mark: &str) -> Vec<Value> {
     let mut all = vec![json!(mark)];
     match value {
-        Value::Array(_) => all.extend(marked(&value[0], mark).into_iter().map(|item| json!([item]))),
+        Value::Array(items) if items.is_empty() => all.push(json!([mark])),
+        Value::Array(items) => {
+            for (place, item) in items.iter().enumerate() {
+                all.extend(marked(item, mark).into_iter().map(|item| {
+                    let mut array = value.clone();
+                    array[place] = item;
+                    array
+                }));
+            }
+        }
         Value::Object(fields) => {
             for (name, field) in fields {
                 all.extend(marked(field, mark).into_iter().map(|field| {
@@ -73,7 +83,8 @@ async fn an_agent_publishes_no_secret_and_reaches_no_other_deployment() -> Resul
     };
     let mark = json!(site.source.uri().replace("://", &format!("://ann:{SECRET}@")));
 
-    let [(_, orders), ..] = calls(agent.trim(), "neighbour");
+    let [(_, orders), (_, polls), ..] = calls(agent.trim(), "neighbour");
+    ensure!(send("polls", &polls).await?.0 == 403);
     let (status, answer) = send("orders", &orders).await?;
     ensure!(status == 200 && !answer.contains("neighbour"), "{answer}");
     let mut texts = Vec::new();
@@ -118,5 +129,27 @@ async fn an_agent_publishes_no_secret_and_reaches_no_other_deployment() -> Resul
             .map(|(place, _)| place),
     );
     ensure!(leaks.is_empty(), "{} leaks, the first in {}", leaks.len(), leaks[0]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_report_of_a_batch_is_answered_by_itself() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let site = Site::start(&env).await?;
+    let agent = std::fs::read_to_string(site.headwater.folder().join("agent.id"))?;
+    let poll = |set: &str, incarnation: u32| json!([set, { "agent": agent.trim(), "incarnation": incarnation }]);
+    let send = async |polls: Vec<Value>| {
+        site.send("agent", "POST /agent/v1/polls", &json!({ "polls": polls }))
+            .await
+    };
+
+    let (_, answer) = send(vec![poll("own/rs0", 9), poll("own/unknown", 1), poll("own/rs0", 1)]).await?;
+    let replies = &serde_json::from_str::<Value>(&answer)?["replies"];
+    ensure!(
+        replies[0]["reopen"] == true && replies[1].is_null() && replies[2]["reopen"] == false,
+        "{answer}"
+    );
+    let (status, answer) = send(vec![poll("own/rs0", 1); limits::POLLS_PER_BATCH + 1]).await?;
+    ensure!(status == 400 && answer.contains("split it"), "{answer}");
     Ok(())
 }

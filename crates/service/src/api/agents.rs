@@ -1,12 +1,14 @@
 //! The calls of agents. Their messages are in `protocol::agent`.
 //!
-//! The owner of the replica set answers all of them but `orders`, so a row names the request for the owner and the type
-//! of its answer.
+//! The owner of the replica set answers all of them but `orders` and `polls`, so a row names the request for the owner and
+//! the type of its answer.
 
 use bytes::Bytes;
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::agent::{Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollReply};
+use headwater_protocol::agent::{
+    Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply,
+};
 use serde::de::DeserializeOwned;
 
 use crate::access::Authorized;
@@ -25,6 +27,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/agent/v1/{deployment}/{set}/oplog", Ship, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
         post("/agent/v1/{deployment}/{set}/documents", Ship, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
         post("/agent/v1/{deployment}/{set}/poll", Ship, "poll", "Reports the progress of a stream, and asks what else the service needs.", json::<_, PollReply>(PeerRequest::Poll)),
+        post("/agent/v1/polls", Ship, "polls", "Polls for several streams at once.", polls),
     ]
 }
 
@@ -33,6 +36,13 @@ async fn orders(request: Authorized, mut orders: OrdersRequest) -> Answer<Orders
     orders.faults.retain(|fault| caller.covers(&fault.deployment));
     orders.scope.clone_from(&caller.scope);
     Ok(request.api.ingest.orders(orders).await?)
+}
+
+async fn polls(request: Authorized, batch: PollBatch) -> Answer<PollReplies> {
+    for (set, _) in &batch.polls {
+        request.require(set.deployment())?;
+    }
+    Ok(request.api.ingest.polls(batch).await?)
 }
 
 /// Handles a call with JSON, which the owner of the replica set answers.
