@@ -1,6 +1,6 @@
 //! An ordered map whose copies share their entries.
 //!
-//! Readers keep the state that they saw, so every log entry changes a copy. Each replica set submits a command a minute,
+//! Readers keep the state that they saw, so every log entry changes a copy. Each replica set submits commands regularly,
 //! and whole copies would make that work quadratic in their number.
 
 use std::collections::BTreeMap;

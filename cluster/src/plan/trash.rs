@@ -9,7 +9,7 @@ use crate::records::snapshots::DEMAND;
 use crate::records::trash::{Item, Requester, Span, TrashEntry};
 use crate::state::State;
 
-/// How often time is counted: one command a minute, as each replica set has. A change of the leader loses at most that much.
+/// How often time is counted: one command a minute, as a busy replica set has. A new leader loses at most that much.
 const COUNT_EVERY_MS: u64 = 60_000;
 /// `snapshot take --expires` sets the expiry by a second request, which a small snapshot can overtake. Within this time that
 /// request belongs to the taking, and deletes nothing.

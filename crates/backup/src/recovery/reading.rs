@@ -29,7 +29,7 @@ pub async fn control_to_read(
     Ok(control)
 }
 
-/// Leaves out the recovery images that a running cluster replaces within a minute, where a snapshot leads to the same
+/// Leaves out the recovery images that a running cluster replaces within minutes, where a snapshot leads to the same
 /// instants. A reader cannot keep an image from being removed.
 fn prefer_snapshots(pieces: &mut [CatalogEntry], found: &StoreContents, now_ms: i64) {
     let (mut newest, mut damaged) = (BTreeMap::<ReplicaSetId, Optime>::new(), BTreeSet::new());
