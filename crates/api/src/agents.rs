@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
+use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::leader::Leadership;
 use headwater_actors::node::agent_registry::Agents;
 use headwater_actors::node::failure_detector::Peers;
@@ -19,9 +20,11 @@ use headwater_backup::replica_set::health;
 use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{
-    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, Refusal, RefusalKind,
+    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply,
+    PollRequest, Refusal, RefusalKind,
 };
 use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
 
 use crate::router::Router;
 use crate::router::{LONG, SHORT};
@@ -33,9 +36,12 @@ const BATCH_WITHIN: Duration = Duration::from_millis(500);
 pub struct Ingest {
     pub(crate) ctx: NodeContext,
     pub(crate) router: Arc<Router>,
+    pub(crate) ownership: Arc<Ownership>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) agents: Arc<Agents>,
     pub(crate) leadership: Arc<Leadership>,
+    /// Limits the reports of batches that are on their way to other nodes, since each takes a connection.
+    pub(crate) forwards: Semaphore,
 }
 
 impl Ingest {
@@ -112,12 +118,8 @@ impl Ingest {
         if let PeerRequest::Open(_, request) = &call {
             self.register(set, request).await?;
         }
-        if matches!(call, PeerRequest::Poll(..)) && self.would_forward_late(set) {
-            let message = "this node stood still, so the report may be outdated; send a new one";
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
-        }
         let patience = match call {
-            PeerRequest::Open(..) | PeerRequest::Poll(..) => SHORT,
+            PeerRequest::Open(..) => SHORT,
             // The others bring data.
             _ => LONG,
         };
@@ -131,18 +133,42 @@ impl Ingest {
             return Err(Refusal::invalid(format!("the batch has over {most} reports; split it")));
         }
         let replies = batch.polls.into_iter().map(async |(set, report)| {
-            let reply = self.call_of_agent(&set, PeerRequest::Poll(set.clone(), report), Bytes::new());
+            let reply = async {
+                let _turn = match self.router.is_local(&set) {
+                    true => None,
+                    false => self.forwards.acquire().await.ok(),
+                };
+                self.poll(&set, report).await
+            };
             tokio::time::timeout(BATCH_WITHIN, reply).await.ok()?.ok()
         });
         let replies = join_all(replies).await;
         Ok(PollReplies { replies })
     }
 
-    /// An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
-    fn would_forward_late(&self, set: &ReplicaSetId) -> bool {
-        let waited = self.peers.sightings().earliest_arrival().elapsed();
-        let owner = || Some(self.ctx.control.state().replica_sets.get(set)?.node);
-        waited > health::REPORTS_WITHIN && owner() != Some(self.ctx.node)
+    /// Answers a report as the owner.
+    pub(crate) async fn poll_here(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
+        let arrived = self.peers.sightings().earliest_arrival();
+        let (owned, compared) = (self.ownership.owned(set).await?, request.compared.take());
+        let mut reply = owned.set.poll(request, arrived).await?;
+        if let Some(report) = compared.filter(|_| !reply.reopen) {
+            reply.compare = owned.source_reported(report).await;
+        }
+        Ok(reply)
+    }
+
+    /// Lets the owner of a replica set answer a report.
+    pub async fn poll(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, Refusal> {
+        if self.router.is_local(set) {
+            return self.poll_here(set, request).await;
+        }
+        // An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
+        if self.peers.sightings().earliest_arrival().elapsed() > health::REPORTS_WITHIN {
+            let message = "this node stood still, so the report may be outdated; send a new one";
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        let call = PeerRequest::Poll(set.clone(), request);
+        self.router.call_owner(set, call, Bytes::new(), SHORT).await
     }
 
     /// Checks the source of a stream that an agent opens, and registers its replica set if it is new.

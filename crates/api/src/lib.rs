@@ -207,9 +207,11 @@ impl Api {
         let ingest = Arc::new(Ingest {
             ctx: ctx.clone(),
             router: router.clone(),
+            ownership: ownership.clone(),
             peers: peers.clone(),
             agents: agents.clone(),
             leadership: leadership.clone(),
+            forwards: tokio::sync::Semaphore::new(headwater_model::limits::SERVICE_CALLS_AT_ONCE),
         });
         Api {
             access,

@@ -57,6 +57,15 @@ impl Router {
         }
     }
 
+    /// Whether the replica set is assigned to this node. The most frequent requests then skip the router, and its JSON.
+    pub fn is_local(&self, set: &ReplicaSetId) -> bool {
+        let state = self.ctx.control.state();
+        state
+            .replica_sets
+            .get(set)
+            .is_some_and(|record| record.node == self.ctx.node)
+    }
+
     /// Sends a request to the owner of a replica set, which may be this node. If the replica set moves to another node
     /// meanwhile, this fails at once, and the caller shall ask again.
     pub async fn call_owner<T: DeserializeOwned>(

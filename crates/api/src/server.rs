@@ -8,8 +8,7 @@ use headwater_actors::node::Node;
 use headwater_backup::node::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
 use headwater_backup::replica_set::health;
 use headwater_host::Serve;
-use headwater_model::ReplicaSetId;
-use headwater_protocol::agent::{Accepted, PollReply, PollRequest, Refusal, RefusalKind};
+use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 use serde::Serialize;
 
 use crate::Api;
@@ -75,8 +74,11 @@ impl Server {
                 let owned = ownership.owned(&set).await?;
                 value(owned.documents_fetched(owned.set.documents(frame).await?).await?)
             }
-            PeerRequest::Poll(set, request) => value(self.poll(&set, request).await?),
-            PeerRequest::Status(set) => value(api.status.local_status(&set).await?),
+            PeerRequest::Poll(set, request) => value(api.ingest.poll_here(&set, request).await?),
+            PeerRequest::Status(set) => {
+                let (state, status) = (ctx.control.state(), api.status.local_status(&set).await?);
+                value(api.status.with_last_snapshot(&state, status))
+            }
             PeerRequest::GroomDecision(set) => value(ownership.set(&set).await?.live_status.groom_decision()),
             PeerRequest::Standing(set) => value(ownership.set(&set).await?.standing().await?),
             PeerRequest::CatchUp(set, at_least, patience) => {
@@ -111,16 +113,6 @@ impl Server {
                 value(Accepted {})
             }
         }
-    }
-
-    async fn poll(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
-        let arrived = self.node.peers.sightings().earliest_arrival();
-        let (owned, compared) = (self.node.ownership.owned(set).await?, request.compared.take());
-        let mut reply = owned.set.poll(request, arrived).await?;
-        if let Some(report) = compared.filter(|_| !reply.reopen) {
-            reply.compare = owned.source_reported(report).await;
-        }
-        Ok(reply)
     }
 }
 

@@ -54,6 +54,14 @@ impl Survey {
         }
     }
 
+    /// The replica sets, as users see them.
+    fn into_statuses(self, views: &StatusViews, state: &State) -> Vec<ReplicaSetStatus> {
+        self.sets
+            .into_values()
+            .map(|(status, _)| views.with_last_snapshot(state, status))
+            .collect()
+    }
+
     /// The facts from which alerts are made.
     pub fn sights(&self, views: &StatusViews) -> AlertInputs {
         let answered = self.sets.iter().filter(|(_, (_, is_owners))| *is_owners);
@@ -189,7 +197,7 @@ impl StatusViews {
         let state = self.ctx.control.state();
         let survey = self.survey(&state, Some(name)).await.require_complete()?;
         let health = survey.health(&state, name, self.ctx.now_ms());
-        Ok((survey.sets.into_values().map(|(status, _)| status).collect(), health))
+        Ok((survey.into_statuses(self, &state), health))
     }
 
     /// The status of the whole cluster.
@@ -223,7 +231,7 @@ impl StatusViews {
         Ok(Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             deployments,
-            replica_sets: survey.sets.into_values().map(|(status, _)| status).collect(),
+            replica_sets: survey.into_statuses(self, &state),
             alerts: messages,
             open_alerts,
             locks: locks.collect(),
@@ -233,11 +241,15 @@ impl StatusViews {
 
     /// The status that the owner reports, with `true`. If the owner does not answer, what this node can see, with `false`.
     async fn replica_set_status(&self, state: &State, id: &ReplicaSetId) -> Result<(ReplicaSetStatus, bool), Refusal> {
-        match self
-            .router
-            .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
-            .await
-        {
+        let answer = match self.router.is_local(id) {
+            true => self.local_status(id).await,
+            false => {
+                self.router
+                    .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
+                    .await
+            }
+        };
+        match answer {
             Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
                 let read = async { range_to_tip(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
@@ -299,7 +311,6 @@ impl StatusViews {
         oplog_range: Option<ContiguousRange>,
     ) -> ReplicaSetStatus {
         let ranges = restorable(state, id, record, record.incarnation, oplog_range);
-        let views = self.snapshot_views(id.deployment()).into_iter().rev();
         let role = sharding::role(state, id, &AgentReport::default());
         let support = server_version::support(&record.source_version, role.is_some());
         ReplicaSetStatus {
@@ -314,9 +325,7 @@ impl StatusViews {
             applied: None,
             lag_seconds: None,
             restorable: ranges.last().copied(),
-            last_snapshot: views
-                .into_iter()
-                .find(|s| s.complete && (s.replica_set == *id || s.members.contains(id))),
+            last_snapshot: None,
             scan: None,
             problem: record.problem.clone(),
             state: None,
@@ -327,6 +336,16 @@ impl StatusViews {
             storage: None,
             integrity: crate::checks::integrity_status(state, id, self.ctx.now_ms()),
         }
+    }
+
+    /// Completes a status for users. Alerts do without the last snapshot, whose view takes a retention plan of all of them.
+    pub(crate) fn with_last_snapshot(&self, state: &State, mut status: ReplicaSetStatus) -> ReplicaSetStatus {
+        let id = &status.name;
+        status.last_snapshot = status.last_snapshot.or_else(|| {
+            let mut views = self.snapshot_views_in(state, id.deployment()).into_iter();
+            views.rfind(|s| s.complete && (s.replica_set == *id || s.members.contains(id)))
+        });
+        status
     }
 
     /// The status of a replica set that this node owns. It may have to open the stores first, so it is answered without them
@@ -357,7 +376,7 @@ impl StatusViews {
         let owned = self.ownership.owned(id).await?;
         let set = &owned.set;
         let state = self.ctx.control.state();
-        let (_, record) = set.record()?;
+        let record = set.record_in(&state)?;
         // Before the tip, so that the head is never shown ahead of it.
         let applied = set.live_status.applied(record.incarnation);
         let oplog_range = range_to_tip(set, &state, record.incarnation).await?;
@@ -434,7 +453,7 @@ impl StatusViews {
             clocks: report.clocks,
             unknown_options: set.live_status.unknown_options(),
             storage: Some(set.storage(&state, oplog, facts.now_ms)),
-            ..self.plain_status(&state, id, &record, oplog_range)
+            ..self.plain_status(&state, id, record, oplog_range)
         })
     }
 }

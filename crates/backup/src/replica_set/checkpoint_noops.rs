@@ -14,7 +14,8 @@ use crate::replica_set::ReplicaSetContext;
 impl ReplicaSetContext {
     /// The order to write a no-op entry, if an open checkpoint needs one.
     pub(crate) async fn wanted_noop(&self) -> Result<Option<NoopOrder>, Refusal> {
-        let (state, record) = self.record()?;
+        let state = self.ctx.control.state();
+        let record = self.record_in(&state)?;
         if checkpoints::wanted_noop(&state, &self.id, Ts::ZERO).is_none() {
             return Ok(None);
         }

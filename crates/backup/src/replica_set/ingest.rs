@@ -222,7 +222,8 @@ impl ReplicaSetContext {
 
     /// Takes a report of the agent, and answers with orders.
     pub async fn poll(&self, request: PollRequest, arrived: Instant) -> Result<PollReply, Refusal> {
-        let (state, record) = self.record()?;
+        let state = self.ctx.control.state();
+        let record = self.record_in(&state)?;
         let active = state.deployments.get(self.id.deployment()).is_some_and(|d| d.active);
         let overtaken = self.other_agent(&state, &request.agent).is_some();
         // An agent without the lease may have slept while another one streamed: that it lost its place in the oplog
@@ -245,7 +246,8 @@ impl ReplicaSetContext {
         // An agent that only reports a fault has no stream, and so no filter.
         let streams = request.source_last.is_some();
         let has_other_filter = streams && request.filter.as_ref() != state.filter_of(self.id.deployment());
-        let reopen = overtaken || has_other_filter || !active || request.incarnation != self.record()?.1.incarnation;
+        let is_stale = request.incarnation != self.record_in(&self.ctx.control.state())?.incarnation;
+        let reopen = overtaken || has_other_filter || !active || is_stale;
         if overtaken {
             return Ok(PollReply {
                 reopen,
@@ -280,7 +282,7 @@ impl ReplicaSetContext {
             });
         }
         if state.level >= Level::THIRD && !request.members.is_empty() && request.members != record.members {
-            self.record_members(&record, request.members).await;
+            self.record_members(record, request.members).await;
         }
         if let Some(entry) = request.written_noop {
             self.noop_written(entry).await?;

@@ -147,7 +147,8 @@ impl ReplicaSetContext {
         Ok(state)
     }
 
-    fn record_in<'a>(&self, state: &'a State) -> Result<&'a ReplicaSet, Refusal> {
+    /// The record in a state, for frequent callers that need no copy.
+    pub fn record_in<'a>(&self, state: &'a State) -> Result<&'a ReplicaSet, Refusal> {
         let record = state.replica_sets.get(&self.id);
         let record = record.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("{} is not known", self.id)))?;
         match self.epoch {

@@ -370,7 +370,8 @@ impl OplogApplyWork {
 
     /// Fails if the head lacks a repair: a command that seemed to have failed was applied after the head was opened again.
     fn require_repairs(&self) -> Result<(), Fault> {
-        let (state, record) = self.set.record()?;
+        let state = self.set.ctx.control.state();
+        let record = self.set.record_in(&state)?;
         match state.repair_after(&self.set.id, record.incarnation, self.has_repairs_until.ts) {
             Some(_) => Err(Fault::Retry(
                 "the head is opened again from its repaired image".to_owned(),

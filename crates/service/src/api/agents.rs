@@ -1,13 +1,13 @@
 //! The calls of agents. Their messages are in `protocol::agent`.
 //!
-//! The owner of the replica set answers all of them but `orders` and `polls`, so a row names the request for the owner and
-//! the type of its answer.
+//! The owner of the replica set answers all of them but `orders`, so most rows name the request for the owner and the type
+//! of its answer.
 
 use bytes::Bytes;
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::agent::{
-    Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply,
+    Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest,
 };
 use serde::de::DeserializeOwned;
 
@@ -26,7 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/agent/v1/{deployment}/{set}/sync/end", Ship, "sync end", "Ends the scan of an initial sync.", json::<_, Accepted>(PeerRequest::SyncEnd)),
         post("/agent/v1/{deployment}/{set}/oplog", Ship, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
         post("/agent/v1/{deployment}/{set}/documents", Ship, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
-        post("/agent/v1/{deployment}/{set}/poll", Ship, "poll", "Reports the progress of a stream, and asks what else the service needs.", json::<_, PollReply>(PeerRequest::Poll)),
+        post("/agent/v1/{deployment}/{set}/poll", Ship, "poll", "Reports the progress of a stream, and asks what else the service needs.", poll),
         post("/agent/v1/polls", Ship, "polls", "Polls for several streams at once.", polls),
     ]
 }
@@ -36,6 +36,10 @@ async fn orders(request: Authorized, mut orders: OrdersRequest) -> Answer<Orders
     orders.faults.retain(|fault| caller.covers(&fault.deployment));
     orders.scope.clone_from(&caller.scope);
     Ok(request.api.ingest.orders(orders).await?)
+}
+
+async fn poll(request: Authorized, report: PollRequest) -> Answer<PollReply> {
+    Ok(request.api.ingest.poll(&replica_set(&request)?, report).await?)
 }
 
 async fn polls(request: Authorized, batch: PollBatch) -> Answer<PollReplies> {
@@ -67,12 +71,16 @@ where
     }
 }
 
+fn replica_set(request: &Authorized) -> Answer<ReplicaSetId> {
+    let deployment = DeploymentName::new(request.parameter("deployment"))?;
+    Ok(ReplicaSetId::new(deployment, request.parameter("set"))?)
+}
+
 async fn ask_owner<Out: DeserializeOwned>(
     request: Authorized,
     call: impl FnOnce(ReplicaSetId) -> PeerRequest,
     frame: Bytes,
 ) -> Answer<Out> {
-    let deployment = DeploymentName::new(request.parameter("deployment"))?;
-    let set = ReplicaSetId::new(deployment, request.parameter("set"))?;
+    let set = replica_set(&request)?;
     Ok(request.api.ingest.call_of_agent(&set, call(set.clone()), frame).await?)
 }
