@@ -1,17 +1,20 @@
-//! What depends on the number of an agent's streams: how often they poll, and how many files they need.
+//! What depends on the number of an agent's streams: how often they poll and send no-ops, and how many files they need.
 
 use std::time::Duration;
 
 use headwater_model::limits;
+
+use crate::settings::AgentSettings;
 
 /// The polls of many idle streams begin together at these ticks of the clock, so that threads wake less often.
 /// A tick has 50 polls of 1000 streams, which is within [`limits::SERVICE_CALLS_AT_ONCE`] even without batches.
 const TICK_MS: u64 = 100;
 /// How long a batch waits for more reports. Its answer should arrive within the tick, or the streams would miss their next one.
 pub const BATCH_OPEN_FOR: Duration = Duration::from_millis(TICK_MS / 2);
+/// How much later than its period a no-op may arrive, and still join those that wait for it.
+const NOOP_LATE_BY: Duration = Duration::from_secs(1);
 
-/// How long a stream waits after a poll that brought no work. Polls are most of what an idle stream costs the agent, the
-/// service and the source.
+/// How long a stream waits after a poll that brought no work. Each poll costs the agent, the service and the source.
 pub fn idle_poll_pause(streams: usize, usual: Duration, now_ms: i64) -> Duration {
     let shared_ms = streams as u64 * 1000 / limits::IDLE_POLLS_PER_SECOND;
     let longest_ms = shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS);
@@ -22,6 +25,12 @@ pub fn idle_poll_pause(streams: usize, usual: Duration, now_ms: i64) -> Duration
 /// Whether idle streams send their reports in batches: only if they are so many that they poll together.
 pub fn batches_polls(streams: usize, usual: Duration) -> bool {
     idle_poll_pause(streams, usual, 0) > usual
+}
+
+/// How long the no-op of an idle source waits for those that follow it; `None` if the streams are too few for that.
+pub fn noop_wait(streams: usize, settings: &AgentSettings) -> Option<Duration> {
+    let held = (streams / settings.streams_per_held_noop).min(limits::HELD_NOOPS_MAX);
+    (held > 0).then(|| settings.noops_every * held as u32 + NOOP_LATE_BY)
 }
 
 /// A warning with its cure, if so many streams may need more open files than `limit`.
@@ -52,6 +61,13 @@ mod tests {
         assert_eq!([7, 99, 101].map(|now| next(1, now)), [507, 599, 601]);
         let batches = |streams| batches_polls(streams, Duration::from_millis(500));
         assert_eq!([1, 149, 150].map(batches), [false, false, true]);
+    }
+
+    #[test]
+    fn only_many_streams_hold_noops() {
+        let settings = AgentSettings::new(Vec::new(), "key", "agent");
+        let wait = |streams| noop_wait(streams, &settings).map(|wait| wait.as_secs());
+        assert_eq!([399, 400, 800, 4096].map(wait), [None, Some(11), Some(21), Some(21)]);
     }
 
     #[test]

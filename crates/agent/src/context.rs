@@ -1,11 +1,13 @@
 //! What the parts of a stream share: the source, the service, the state that is reported, and the errors that end a stream.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId, Ts};
 use headwater_protocol::agent::{BalancerReport, NoopEntry, Refusal, RefusalKind, ScanProgress, StreamFault};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::scan::plan::DocumentCount;
@@ -14,6 +16,10 @@ use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::{Source, SourceError};
 use crate::throttle::SharedRate;
+
+/// A stream counts as idle only this long after the service last waited for it, since the next range of a comparison may take
+/// a moment, and so may an entry on its way to the tail.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// What all parts of one stream share.
 pub struct StreamContext {
@@ -35,6 +41,9 @@ pub struct StreamContext {
     pub sends_leaves: bool,
     /// Whether large collections are read in natural order. Agents before feature level 3 cannot continue such a scan.
     pub sends_stretches: bool,
+    /// Whether no-ops may wait for later ones. A sharded cluster is restorable only as far as its idlest member, and daemons
+    /// before feature level 3 do not tell the agent when a user waits.
+    pub may_hold_noops: bool,
     /// What the poll reports.
     pub status: Status,
     /// Limits how fast the scans of all streams read.
@@ -76,6 +85,8 @@ pub struct Status {
     state: Mutex<StreamState>,
     /// What keeps the initial sync from making progress.
     pub(crate) stalls: Stalls,
+    /// When the service last waited for this stream.
+    awaited: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -119,6 +130,26 @@ impl Status {
                 ..StreamState::default()
             }),
             stalls,
+            awaited: watch::Sender::default(),
+        }
+    }
+
+    /// Records that the service waits for this stream.
+    pub(crate) fn hurry(&self) {
+        self.awaited.send_replace(Some(Instant::now()));
+    }
+
+    /// Whether the service has not waited for this stream lately.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.awaited.borrow().is_none_or(|at| at.elapsed() > IDLE_AFTER)
+    }
+
+    /// Returns once the stream is not idle.
+    pub(crate) async fn hurried(&self) {
+        let mut awaited = self.awaited.subscribe();
+        if self.is_idle() {
+            // The sender is a part of `self`, so this cannot fail.
+            let _ = awaited.changed().await;
         }
     }
 

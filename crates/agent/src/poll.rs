@@ -20,9 +20,6 @@ use crate::{balancer, capacity, documents, position};
 /// A report without an answer is replaced by a new one after this time, because the service takes it for the present state.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 
-/// A stream counts as idle only this long after its last order, since the next range of a comparison may take a moment.
-const IDLE_AFTER: Duration = Duration::from_secs(10);
-
 /// Polls until the service asks to open the stream again. Comparisons run beside the poll, so that a slow read delays
 /// neither reports nor checkpoints.
 pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
@@ -35,7 +32,6 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 }
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
-    let mut ordered: Option<Instant> = None;
     let mut looked = Looked::default();
     let mut has_idled = false;
     loop {
@@ -77,10 +73,11 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
-        if !reply.fetch.is_empty() || reply.compare.is_some() || reply.balancer.is_some() || reply.noop.is_some() {
-            ordered = Some(asked);
+        let reads = !reply.fetch.is_empty() || reply.compare.is_some() || reply.look.is_some();
+        if reads || reply.balancer.is_some() || reply.noop.is_some() {
+            ctx.status.hurry();
         }
-        let is_idle = ordered.is_none_or(|at| at.elapsed() > IDLE_AFTER);
+        let is_idle = ctx.status.is_idle();
         let pause = match is_idle {
             true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms()),
             false => ctx.settings.poll_every,

@@ -47,6 +47,10 @@ pub struct AgentSettings {
     pub poll_every: Duration,
     /// Time between two requests for orders.
     pub orders_every: Duration,
+    /// Time between two no-ops of an idle source: the default of MongoDB's `periodicNoopIntervalSecs`.
+    pub noops_every: Duration,
+    /// See [`limits::STREAMS_PER_HELD_NOOP`].
+    pub streams_per_held_noop: usize,
 }
 
 impl AgentSettings {
@@ -69,6 +73,8 @@ impl AgentSettings {
             source_timeout: Duration::from_secs(120),
             poll_every: Duration::from_millis(500),
             orders_every: Duration::from_secs(1),
+            noops_every: Duration::from_secs(10),
+            streams_per_held_noop: limits::STREAMS_PER_HELD_NOOP,
         }
     }
 

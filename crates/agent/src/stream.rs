@@ -141,6 +141,7 @@ impl Stream {
             server_version: request.server_version,
             sends_leaves: reply.level > 1,
             sends_stretches: reply.level > 2,
+            may_hold_noops: reply.level > 2 && self.order.member.is_none(),
             status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
             rate: self.rate.clone(),
             filter: reply.filter.clone(),

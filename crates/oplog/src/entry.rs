@@ -142,6 +142,11 @@ impl<'a> Entry<'a> {
         self.lsid.is_some() && self.txn_number.is_some()
     }
 
+    /// Whether it changes nothing but the position of a head.
+    pub fn is_plain_noop(&self) -> bool {
+        self.op == Op::Noop && self.ns.is_empty() && self.filter.is_none()
+    }
+
     /// The name of a command: the first field of `o`.
     pub fn command(&self) -> Result<Element<'a>, BsonFault> {
         raw::elements(self.o).next().ok_or(BsonFault::NoField("o"))?

@@ -76,6 +76,8 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
         small_slices: small.slices,
     };
     tracing::info!(set = %ctx.set, stop = %end.stop, dropped = end.dropped.len(), "the scan is complete");
+    // The head must reach the stop, which may be a no-op.
+    ctx.status.hurry();
     ctx.service.sync_end(&ctx.set, &end).await?;
     Ok(())
 }

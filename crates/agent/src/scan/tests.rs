@@ -160,6 +160,7 @@ impl Model {
             server_version: "6.0.5".to_owned(),
             sends_leaves: true,
             sends_stretches: true,
+            may_hold_noops: false,
             status: Status::default(),
             rate: Arc::new(SharedRate::new(None)),
             settings: Arc::new(settings),

@@ -1,4 +1,4 @@
-//! Sends reports, alone or in batches. A request costs both sides several times as much as the report in it.
+//! Sends reports, alone or in batches. A request costs the service more than the report in it.
 
 use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{PollBatch, PollReplies, PollReply, PollRequest, Refusal};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bson::RawDocument;
 use headwater_host::Backoff;
 use headwater_model::{Optime, limits};
+use headwater_oplog::entry::Entry;
 use headwater_oplog::filter;
 use headwater_oplog::raw::BsonFault;
 use headwater_protocol::agent::StreamFault;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 use super::Stop;
 use super::chain::Run;
 use super::resume_point::{self, ResumeCheck, ResumePoint};
+use crate::capacity;
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::member::numbers;
@@ -58,6 +60,11 @@ pub async fn run(
     loop {
         let before = reader.last;
         let paused = reader.follow(primary_first).await;
+        if reader.cutter.holds_noops() {
+            // No later one may come.
+            let rest = reader.cutter.flush();
+            reader.send(rest).await;
+        }
         if reader.last > before {
             backoff.reset();
         }
@@ -131,10 +138,11 @@ impl Reader<'_> {
         let mut joined = false;
         let (mut heard, mut compared) = (Instant::now(), Instant::now());
         loop {
+            self.cutter.noop_wait = self.noop_wait();
             let batch = match self.cutter.due() {
                 Some(due) => tokio::select! {
                     batch = batches.next() => Some(batch),
-                    () = tokio::time::sleep_until(due) => None,
+                    () = self.until(due) => None,
                 },
                 None => Some(batches.next().await),
             };
@@ -204,6 +212,20 @@ impl Reader<'_> {
             }
             let rest = self.cutter.close_if_due(oplog::is_full(entries, batch.bytes()));
             self.send(rest).await;
+        }
+    }
+
+    /// How long a run of no-ops may wait at present.
+    fn noop_wait(&self) -> Option<Duration> {
+        let ctx = self.ctx;
+        capacity::noop_wait(ctx.service.streams(), &ctx.settings).filter(|_| ctx.may_hold_noops && ctx.status.is_idle())
+    }
+
+    /// Waits until the open run is due. No-ops are due as soon as the service waits for them.
+    async fn until(&self, due: Instant) {
+        match self.cutter.holds_noops() {
+            true => _ = tokio::time::timeout_at(due, self.ctx.status.hurried()).await,
+            false => tokio::time::sleep_until(due).await,
         }
     }
 
@@ -279,6 +301,9 @@ struct RunSplitter {
     since: Option<Instant>,
     /// How long the oldest entry may wait.
     age: Duration,
+    /// The same for a run of no-ops, if that may wait longer. It has no data that a user could lose.
+    noop_wait: Option<Duration>,
+    has_only_noops: bool,
     /// Whether the last batch was full.
     has_backlog: bool,
 }
@@ -292,17 +317,24 @@ impl RunSplitter {
             last: Optime::ZERO,
             since: None,
             age,
+            noop_wait: None,
+            has_only_noops: false,
             has_backlog: false,
         }
     }
 
     fn due(&self) -> Option<Instant> {
-        self.since.map(|since| since + self.age)
+        let age = self.noop_wait.filter(|_| self.has_only_noops).unwrap_or(self.age);
+        self.since.map(|since| since + age)
+    }
+
+    fn holds_noops(&self) -> bool {
+        self.has_only_noops && self.noop_wait.is_some()
     }
 
     fn run(&mut self, slice: Option<ClosedSlice>) -> Option<Run> {
         let slice = slice?;
-        self.since = None;
+        (self.since, self.has_only_noops) = (None, false);
         Some(Run {
             first: self.first,
             last: self.last,
@@ -319,7 +351,9 @@ impl RunSplitter {
         if self.slicer.is_empty() {
             self.first = at;
             self.since = Some(Instant::now());
+            self.has_only_noops = self.noop_wait.is_some();
         }
+        self.has_only_noops = self.has_only_noops && Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.last = at;
         let slice = self.slicer.add(entry);
         self.run(slice)
@@ -365,6 +399,28 @@ mod tests {
         assert_eq!(closed.collect::<Vec<_>>(), [0, 0, 0, 4, 0]);
         tokio::time::advance(slice_age(None)).await;
         assert!(cutter.close_if_due(false).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_run_of_plain_noops_waits_longer() {
+        let noop =
+            |ns: &str| rawdoc! { "op": "n", "ns": ns, "o": {}, "ts": Timestamp { time: 1, increment: 1 }, "t": 7_i64 };
+        let (usual, long) = (slice_age(None), Duration::from_secs(21));
+        let mut cutter = RunSplitter::new(usual);
+        cutter.noop_wait = Some(long);
+        for (entries, age) in [
+            (vec![noop(""), noop("")], long),
+            (vec![noop(""), entry(1, 10)], usual),
+            (vec![entry(1, 10), noop("")], usual),
+            (vec![noop("shop.orders")], usual),
+            (vec![noop("")], long),
+        ] {
+            for entry in &entries {
+                assert!(cutter.add(position(entry).unwrap(), entry.as_bytes()).is_none());
+            }
+            assert_eq!(cutter.due(), Some(Instant::now() + age), "{entries:?}");
+            assert!(cutter.flush().is_some() && !cutter.holds_noops());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,6 +14,7 @@ mod initial_sync;
 mod limits;
 mod members;
 mod mongod;
+mod noops;
 mod receiver;
 mod stretches;
 mod trouble;

@@ -41,6 +41,8 @@ pub struct Kept {
     pub faults: BTreeSet<String>,
     pub last_poll: Option<PollRequest>,
     pub fetch: Vec<FetchRequest>,
+    /// The order for the next poll.
+    pub look: Option<LookOrder>,
     pub answers: BTreeMap<u64, (DocumentsHeader, Vec<Vec<u8>>)>,
     /// One in this many requests is disturbed; 0 for none.
     pub mistreat_every: u64,
@@ -218,7 +220,7 @@ impl Kept {
                 let reopen = poll.incarnation != self.incarnation;
                 self.last_poll = Some(poll);
                 json(&PollReply {
-                    look: None,
+                    look: self.look.take(),
                     reopen,
                     fetch: self.fetch.clone(),
                     noop: None,

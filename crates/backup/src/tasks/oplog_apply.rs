@@ -15,7 +15,7 @@ use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
-use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::entry::Entry;
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
@@ -65,7 +65,8 @@ pub struct OplogApplyWork {
 const LOOK_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// After so many empty looks the pause is the longest, and new slices are no backlog, but come from the agent…
 const LOOKS_UNTIL_SETTLED: u32 = 5;
-/// …so the next look waits until they stop for longer than the ten seconds between the no-ops of an idle server.
+/// …so the next look waits until they stop for longer than the ten seconds between the no-ops of an idle server. It grows
+/// with the cluster, since a large agent sends several no-ops at once.
 const AGENT_GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
@@ -140,6 +141,7 @@ impl OplogApplyWork {
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+        let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
@@ -426,11 +428,6 @@ impl OplogApplyWork {
     }
 }
 
-/// Whether the entry changes nothing but the position of a head.
-fn is_plain_noop(entry: &[u8]) -> bool {
-    Entry::read(entry).is_ok_and(|entry| entry.op == Op::Noop && entry.ns.is_empty() && entry.filter.is_none())
-}
-
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
 pub fn apply_slice(head: &mut HeadStore, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
     apply_watched(head, slice, until, None)
@@ -492,7 +489,7 @@ impl Work for OplogApplyWork {
         if pace == NextStep::Idle {
             bound = self.bound()?;
         } else if self.looks.failures() >= LOOKS_UNTIL_SETTLED {
-            self.next_look = Instant::now() + AGENT_GONE_AFTER;
+            self.next_look = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
         }
         if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
             pace = self.write_checkpoint_image(&id, attempt, at).await?.unwrap_or(pace);
