@@ -215,7 +215,7 @@ async fn follow(
     let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
     let mut trials: BTreeMap<u64, AbortHandle> = BTreeMap::new();
     let rate = Arc::new(SharedRate::new(settings.read_rate));
-    let mut heard = false;
+    let (mut heard, mut known) = (false, None);
     loop {
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
         // late answer could put at risk.
@@ -231,6 +231,7 @@ async fn follow(
             tried: reports.all_tried(),
             scope: BTreeSet::new(),
             wait_ms: wait.as_millis() as u64,
+            known,
         };
         match service.orders(&request).await {
             Ok(reply) => {
@@ -243,34 +244,38 @@ async fn follow(
                         host.spawn(async move { reports.tried(trial::carry_out(&*source, within, order).await) });
                     trials.insert(trial, task.abort_handle());
                 }
-                let seeds = reply
-                    .deployments
-                    .iter()
-                    .filter_map(|order| Some((order.deployment.clone(), order.seeds.clone()?)));
-                reports.change(|reported| reported.seeds = seeds.collect());
-                let wanted = reply.deployments.into_iter().flat_map(StreamOrder::all_of);
-                let wanted = wanted.map(|order| (order.key(), order)).collect();
-                let before = streams.len();
-                for order in change(&mut streams, &reports, wanted) {
-                    tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
-                    let run = stream::run(
-                        host.clone(),
-                        settings.clone(),
-                        service.clone(),
-                        source.clone(),
-                        reports.clone(),
-                        rate.clone(),
-                        order.clone(),
-                    );
-                    let task = host.spawn(run);
-                    let abort = task.abort_handle();
-                    streams.insert(order.key(), Running { order, abort });
-                }
-                service.set_streams(streams.len());
-                if streams.len() > before
-                    && let Some(warning) = open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit))
-                {
-                    tracing::warn!("{warning}");
+                if known.is_none() || known != reply.digest {
+                    known = reply.digest;
+                    let seeds = reply
+                        .deployments
+                        .iter()
+                        .filter_map(|order| Some((order.deployment.clone(), order.seeds.clone()?)));
+                    reports.change(|reported| reported.seeds = seeds.collect());
+                    let wanted = reply.deployments.into_iter().flat_map(StreamOrder::all_of);
+                    let wanted = wanted.map(|order| (order.key(), order)).collect();
+                    let before = streams.len();
+                    for order in change(&mut streams, &reports, wanted) {
+                        tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
+                        let run = stream::run(
+                            host.clone(),
+                            settings.clone(),
+                            service.clone(),
+                            source.clone(),
+                            reports.clone(),
+                            rate.clone(),
+                            order.clone(),
+                        );
+                        let task = host.spawn(run);
+                        let abort = task.abort_handle();
+                        streams.insert(order.key(), Running { order, abort });
+                    }
+                    service.set_streams(streams.len());
+                    if streams.len() > before
+                        && let Some(warning) =
+                            open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit))
+                    {
+                        tracing::warn!("{warning}");
+                    }
                 }
             }
             Err(refusal) if matches!(refusal.kind, RefusalKind::Unauthorized | RefusalKind::Forbidden) && !heard => {

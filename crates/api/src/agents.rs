@@ -1,5 +1,6 @@
 //! Requests of agents: for orders, and with data.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,8 +67,8 @@ impl Ingest {
                 reply = self.orders_of_leader(&request).await?;
             }
         }
-        // Filtered again, because an order contains a password: the agent may claim the id of another one, or its key
-        // may have been replaced by one with a smaller scope.
+        // Filtered again for a leader of an earlier release, because an order contains a password: the agent may claim the id
+        // of another one, or its key may have been replaced by one with a smaller scope.
         reply.deployments.retain(|order| within(&order.deployment));
         reply.trials.retain(|order| within(&order.deployment));
         Ok(reply)
@@ -76,25 +77,29 @@ impl Ingest {
     async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
         match self.router.try_call_leader(PeerRequest::Orders(request.clone())).await {
             // Without a leader the agents go on as they are.
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Ok(self.local_orders(&request.agent)),
+            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Ok(self.local_orders(request)),
             answer => answer,
         }
     }
 
     /// Answers a request for orders as the leader.
     pub(crate) async fn orders_here(&self, request: OrdersRequest) -> OrdersReply {
-        let agent = request.agent.clone();
         sharding::record_clusters(&self.ctx, &request).await;
-        self.agents.record(request).await;
+        self.agents.record(request.clone()).await;
         self.leadership.grant_leases().await;
-        self.local_orders(&agent)
+        self.local_orders(&request)
     }
 
     /// The orders for an agent, according to this node's copy of the control state.
-    fn local_orders(&self, agent: &str) -> OrdersReply {
-        let state = self.ctx.control.state();
+    fn local_orders(&self, request: &OrdersRequest) -> OrdersReply {
+        let (state, agent) = (self.ctx.control.state(), request.agent.as_str());
+        // The digest must tell nothing of the passwords outside the scope, and must change with the scope.
+        let within = |name| request.scope.is_empty() || request.scope.contains(name);
         let leased = |name| state.leases.get(name).is_some_and(|lease| lease.agent == agent);
-        let orders = state.deployments.iter().filter(|(name, d)| d.active && leased(name));
+        let orders = state
+            .deployments
+            .iter()
+            .filter(|(name, d)| d.active && within(name) && leased(name));
         let deployments = orders.map(|(name, d)| DeploymentOrder {
             deployment: name.clone(),
             uri: d.uri.clone(),
@@ -102,8 +107,16 @@ impl Ingest {
             stored_as: d.stored_as.clone(),
             seeds: seeds(&state, name, d),
         });
+        let deployments: Vec<DeploymentOrder> = deployments.collect();
+        // Another release may hash differently, which costs one full reply.
+        let digest = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&deployments));
         OrdersReply {
-            deployments: deployments.collect(),
+            deployments: if digest == request.known {
+                Vec::new()
+            } else {
+                deployments
+            },
+            digest,
             trials: self.agents.known().trials_of(&state, agent),
         }
     }

@@ -50,6 +50,9 @@ pub struct OrdersRequest {
     /// How long the service may hold back an empty answer, in milliseconds. It answers as soon as there is an order.
     #[serde(default)]
     pub wait_ms: u64,
+    /// The digest of the deployments that it streams, from an earlier reply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known: Option<u64>,
 }
 
 /// A sharded cluster as its config servers describe it.
@@ -91,6 +94,10 @@ pub struct OrdersReply {
     /// Connection strings to try. The agent reports each result until the order is no longer here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trials: Vec<SourceTrial>,
+    /// The digest of the deployments. If the request knew it, they are unchanged and left out. Daemons before Headwater 0.3.0
+    /// send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<u64>,
 }
 
 /// A new connection string that a user gave for an existing deployment. It takes effect only after an agent has tried it, since
@@ -125,7 +132,7 @@ pub struct SourceTried {
 }
 
 /// One deployment to stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeploymentOrder {
     /// Its name.
     pub deployment: DeploymentName,
@@ -144,7 +151,7 @@ pub struct DeploymentOrder {
 }
 
 /// A replica set to stream, with the options and the login of the deployment's connection string.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberOrder {
     /// The replica set's name.
     pub set: String,

@@ -153,3 +153,34 @@ async fn each_report_of_a_batch_is_answered_by_itself() -> Result<()> {
     ensure!(status == 400 && answer.contains("split it"), "{answer}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn known_orders_are_left_out_until_they_change() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let site = Site::start(&env).await?;
+    let agent = std::fs::read_to_string(site.headwater.folder().join("agent.id"))?;
+    let ask = async |known: &Value| -> Result<Value> {
+        let request = json!({ "agent": agent.trim(), "host": "h", "version": "0.3.0", "known": known });
+        let (_, answer) = site.send("agent", "POST /agent/v1/orders", &request).await?;
+        Ok(serde_json::from_str(&answer)?)
+    };
+
+    let first = ask(&Value::Null).await?;
+    ensure!(
+        first["deployments"][0].is_object() && first["digest"].is_u64(),
+        "{first}"
+    );
+    let again = ask(&first["digest"]).await?;
+    ensure!(
+        again == json!({ "deployments": [], "digest": first["digest"] }),
+        "{again}"
+    );
+    ensure!(ask(&json!(1)).await? == first, "other orders were taken for known ones");
+    site.headwater.json(&["deployment", "stop", "own"]).await?;
+    let changed = ask(&first["digest"]).await?;
+    ensure!(
+        changed["digest"].is_u64() && changed["digest"] != first["digest"],
+        "{changed}"
+    );
+    Ok(())
+}

@@ -192,6 +192,7 @@ impl Kept {
             return json(&OrdersReply {
                 deployments: self.orders.clone(),
                 trials: Vec::new(),
+                digest: None,
             });
         }
         let call = call.splitn(3, '/').nth(2).unwrap_or_default();
