@@ -18,7 +18,8 @@ use tokio::time::Instant;
 use crate::node::Upcall;
 use crate::tree::{Place, Role, Steps, Supervised};
 
-/// How often everything is checked. Ops Manager does so every minute.
+/// How often everything is checked. Ops Manager does so every minute. A large cluster without trouble waits longer, up to
+/// the ten seconds of the actor's timer, since a check asks for the status of every replica set.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often the text of an open alert may change. Its reason may name another port or member at every check.
 const REWORD_EVERY: Duration = Duration::from_secs(60);
@@ -110,6 +111,9 @@ impl Work for Watching {
         }
         if next == NextStep::After(CHECK_EVERY) {
             self.beat();
+            if troubles.is_empty() {
+                next = NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals());
+            }
         }
         Ok(next)
     }

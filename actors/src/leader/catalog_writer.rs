@@ -10,7 +10,8 @@ use headwater_backup::catalog::writer::WrittenCatalog;
 
 use crate::tree::{Place, Role, Steps, Supervised};
 
-/// How often the state is checked. Changes within this time go into one catalog.
+/// How often the state is checked. Changes within this time go into one catalog. Large clusters wait longer, since a check
+/// copies every record.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct CatalogWriter(Steps<Writing>);
@@ -43,7 +44,7 @@ pub(crate) struct Writing(NodeContext, WrittenCatalog);
 impl Work for Writing {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         Ok(match self.1.update(&self.0).await {
-            Ok(()) => NextStep::After(CHECK_EVERY),
+            Ok(()) => NextStep::After(CHECK_EVERY * self.0.upkeep_intervals()),
             Err(error) => NextStep::Retry(
                 CHECK_EVERY,
                 format!("cannot write the catalog to the store; trying again: {error}"),

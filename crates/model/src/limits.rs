@@ -225,7 +225,8 @@ pub const STREAMS_PER_HELD_NOOP: usize = 400;
 /// …but no more no-ops than this wait for the next. The lag then stays within half of the shortest `alerts.oplogLag`.
 pub const HELD_NOOPS_MAX: usize = 2;
 /// Idle recovery images and rounds of the groom wait one interval for every so many replica sets, since each writes to the
-/// cluster's one Raft log. At one a minute, this many take about a hundredth of a core…
+/// cluster's one Raft log. At one a minute, this many take about a hundredth of a core. The leader's checks of the catalog and
+/// of alerts wait in the same way…
 pub const SETS_PER_UPKEEP_INTERVAL: usize = 100;
 /// …but no more intervals than this. A new owner then replays 30 no-ops, a tenth of the slices of a busy replica set.
 pub const UPKEEP_INTERVALS_MAX: usize = 5;

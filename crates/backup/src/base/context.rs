@@ -67,7 +67,7 @@ impl NodeContext {
     }
 
     /// How many of its usual intervals periodic work may wait if no backup depends on it. More than one only in large clusters.
-    pub(crate) fn upkeep_intervals(&self) -> u32 {
+    pub fn upkeep_intervals(&self) -> u32 {
         let sets = self.control.state().replica_sets.len();
         (sets / limits::SETS_PER_UPKEEP_INTERVAL).clamp(1, limits::UPKEEP_INTERVALS_MAX) as u32
     }
