@@ -3,6 +3,7 @@
 //! Readers keep the state that they saw, so every log entry changes a copy. Each replica set submits commands regularly,
 //! and whole copies would make that work quadratic in their number.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
@@ -36,7 +37,10 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
     }
 
     /// A value to change; other copies keep theirs.
-    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
         self.0.get_mut(key)
     }
 

@@ -75,7 +75,7 @@ pub struct State {
     /// Checks of stored data, and the damage that they found.
     pub integrity: PersistentMap<ReplicaSetId, Integrity>,
     /// Alerts by id, open or ended.
-    pub alerts: BTreeMap<String, Alert>,
+    pub alerts: PersistentMap<String, Alert>,
     /// The audit log: the newest [`headwater_model::limits::AUDIT_KEPT`] entries and the newest reads, by number.
     pub audit: PersistentMap<u64, AuditEntry>,
     /// The highest number ever given to an audit entry.

@@ -11,13 +11,13 @@ mod pulse;
 pub mod store_guard;
 mod supervisor;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use headwater_backup::base::context::NodeContext;
 use headwater_cluster::Addresses;
 use headwater_cluster::alerts::{Alert, AlertInputs};
+use headwater_cluster::persistent_map::PersistentMap;
 use headwater_host::Lane;
 use headwater_host::real::TlsAcceptor;
 use headwater_protocol::agent::Refusal;
@@ -50,7 +50,7 @@ pub struct Node {
     /// Whether it leads.
     pub leadership: Arc<Leadership>,
     /// The alerts that it cannot commit, because it has no leader.
-    pub(crate) own_alerts: Arc<Mutex<BTreeMap<String, Alert>>>,
+    pub(crate) own_alerts: Arc<Mutex<PersistentMap<String, Alert>>>,
     /// The replica sets that it owns.
     pub ownership: Arc<Ownership>,
     /// The root of the tree.

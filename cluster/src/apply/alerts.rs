@@ -22,7 +22,7 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &str, subject: &str, text
         ));
     }
     let mut alert = Alert::begun(kind, subject, text, begun_ms);
-    if let Some(mut former) = state.alerts.remove(id).filter(|_| state.level >= Level::THIRD) {
+    if let Some(mut former) = state.alerts.get(id).filter(|_| state.level >= Level::THIRD).cloned() {
         alert.earlier = std::mem::take(&mut former.earlier);
         alert.earlier.push(former);
         alert

@@ -1,4 +1,4 @@
-//! One deployment cannot displace the records of another, once all nodes agree on that.
+//! One deployment cannot displace the records of another, once all nodes agree on that, nor slow down its commands.
 
 use headwater_cluster::{Command, Level, RestoreState};
 use headwater_model::limits;
@@ -53,4 +53,20 @@ fn alerts_displace_the_ended_ones_of_their_own_deployment() {
         assert_eq!(state.alerts.len(), limits::ALERTS_KEPT);
         assert_eq!(state.alerts.contains_key("0"), level == Level::THIRD);
     }
+}
+
+#[test]
+fn a_command_copies_no_alert_that_it_leaves_alone() {
+    let begin = |id: &str| Command::BeginAlert {
+        id: id.to_owned(),
+        kind: "agent_down".to_owned(),
+        subject: "shop/rs0".to_owned(),
+        text: String::new(),
+        begun_ms: 1,
+    };
+    let mut state = routine();
+    done(&mut state, &begin("first"));
+    let before = state.clone();
+    done(&mut state, &begin("second"));
+    assert!(std::ptr::eq(&state.alerts["first"], &before.alerts["first"]));
 }

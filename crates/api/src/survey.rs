@@ -406,7 +406,10 @@ impl StatusViews {
             host: &host,
             of_store,
             trouble: owned.trouble(),
-            open: alerts::open_conditions(&state, &id.to_string()),
+            open: match report.received {
+                Some(_) => Vec::new(),
+                None => alerts::open_conditions(&state, &id.to_string()),
+            },
             behind_s: self.ctx.tuning.thresholds.oplog_behind_s,
         };
         let mut conditions = self.standing_conditions(&state, id);

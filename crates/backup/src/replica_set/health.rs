@@ -45,7 +45,7 @@ pub struct HealthInputs<'a> {
     pub of_store: Vec<Condition>,
     /// Why work fails, and for how long it has.
     pub trouble: Option<(Duration, String)>,
-    /// The conditions whose alerts are open.
+    /// The conditions whose alerts are open. They count only until an agent has reported.
     pub open: Vec<Condition>,
     /// The lag from which an alert opens, in seconds.
     pub behind_s: u64,
