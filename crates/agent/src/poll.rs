@@ -73,7 +73,8 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
-        let reads = !reply.fetch.is_empty() || reply.compare.is_some() || reply.look.is_some();
+        let compares = reply.compare.as_ref().is_some_and(|order| !order.is_routine());
+        let reads = !reply.fetch.is_empty() || compares || reply.look.is_some();
         if reads || reply.balancer.is_some() || reply.noop.is_some() {
             ctx.status.hurry();
         }

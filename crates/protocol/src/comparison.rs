@@ -75,6 +75,14 @@ pub struct CompareOrder {
     pub read: CompareRead,
 }
 
+impl CompareOrder {
+    /// Whether it belongs to the periodic comparison of definitions, which takes a few such orders if nothing differs.
+    pub fn is_routine(&self) -> bool {
+        let reads_documents = matches!(&self.read, CompareRead::Documents(read) if read.layout != Layout::Views);
+        self.member == ComparedMember::Secondary && !reads_documents
+    }
+}
+
 /// Which member of the source is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -6,6 +6,7 @@ use bson::doc;
 use headwater_host::Host;
 use headwater_model::Ts;
 use headwater_protocol::agent::LookOrder;
+use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember};
 use mongodb::Client;
 
 use crate::agent::{Agent, protect};
@@ -29,6 +30,22 @@ async fn held_noop(client: &Client, receiver: &Receiver) -> Ts {
     })
     .await;
     at
+}
+
+/// Orders a listing of the definitions, and waits for its report.
+async fn list_definitions(receiver: &Receiver, number: u64, member: ComparedMember) {
+    receiver.kept().compare = Some(CompareOrder {
+        number,
+        at: Ts::ZERO,
+        member,
+        read: CompareRead::Definitions,
+    });
+    until("the definitions are listed", async || {
+        let report = receiver.kept().last_poll.clone().and_then(|poll| poll.compared);
+        report.is_some_and(|report| report.number == number && matches!(report.outcome, CompareOutcome::Read { .. }))
+    })
+    .await;
+    receiver.kept().compare = None;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,6 +72,14 @@ async fn held_noops_delay_neither_a_write_nor_a_user() {
         number: 1,
         at_least: Ts::ZERO,
     });
+    until("the no-op is stored", async || is_stored(&receiver, held)).await;
+
+    let held = held_noop(client, &receiver).await;
+    list_definitions(&receiver, 1, ComparedMember::Secondary).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!is_stored(&receiver, held), "a routine comparison ended the wait");
+    // The service asks the primary only about a difference.
+    list_definitions(&receiver, 2, ComparedMember::Primary).await;
     until("the no-op is stored", async || is_stored(&receiver, held)).await;
     check::every_document_is_there(&receiver, client).await;
     agent.stop().await;

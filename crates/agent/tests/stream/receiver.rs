@@ -9,6 +9,7 @@ use headwater_block::slice::{self, LeafSlice};
 use headwater_host::Host;
 use headwater_model::{CollectionUuid, Incarnation};
 use headwater_protocol::agent::*;
+use headwater_protocol::comparison::CompareOrder;
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::*;
 use serde::Serialize;
@@ -43,6 +44,7 @@ pub struct Kept {
     pub fetch: Vec<FetchRequest>,
     /// The order for the next poll.
     pub look: Option<LookOrder>,
+    pub compare: Option<CompareOrder>,
     pub answers: BTreeMap<u64, (DocumentsHeader, Vec<Vec<u8>>)>,
     /// One in this many requests is disturbed; 0 for none.
     pub mistreat_every: u64,
@@ -226,7 +228,7 @@ impl Kept {
                     fetch: self.fetch.clone(),
                     noop: None,
                     balancer: None,
-                    compare: None,
+                    compare: self.compare.clone(),
                 })
             }
             other => Err(Refusal::new(RefusalKind::NotFound, other)),

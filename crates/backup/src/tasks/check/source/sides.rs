@@ -20,7 +20,7 @@ use crate::replica_set::head_requests::{HeadOwner, ReadRequest, RepairKind, Repa
 
 /// How long the agent may be silent about an order: two of its polls may be lost. One of release 0.1.0 never reports.
 const AGENT_WITHIN: Duration = Duration::from_secs(25);
-/// How long the head may take. It may have to wait 20 s for the next entry of an idle source, and then write an image.
+/// How long the head may take. It may have to wait 21 s for an entry of an idle source, and then write an image.
 const HEAD_WITHIN: Duration = Duration::from_secs(60);
 
 /// What the agent has read.
