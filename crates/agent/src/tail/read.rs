@@ -60,11 +60,9 @@ pub async fn run(
     loop {
         let before = reader.last;
         let paused = reader.follow(primary_first).await;
-        if reader.cutter.holds_noops() {
-            // No later one may come.
-            let rest = reader.cutter.flush();
-            reader.send(rest).await;
-        }
+        // The source may be gone for good, and then the agent has the only copy of these entries.
+        let rest = reader.cutter.flush();
+        reader.send(rest).await;
         if reader.last > before {
             backoff.reset();
         }
@@ -223,9 +221,9 @@ impl Reader<'_> {
 
     /// Waits until the open run is due. No-ops are due as soon as the service waits for them.
     async fn until(&self, due: Instant) {
-        match self.cutter.holds_noops() {
-            true => _ = tokio::time::timeout_at(due, self.ctx.status.hurried()).await,
-            false => tokio::time::sleep_until(due).await,
+        match self.cutter.held_for() {
+            Some(_) => _ = tokio::time::timeout_at(due, self.ctx.status.hurried()).await,
+            None => tokio::time::sleep_until(due).await,
         }
     }
 
@@ -324,12 +322,12 @@ impl RunSplitter {
     }
 
     fn due(&self) -> Option<Instant> {
-        let age = self.noop_wait.filter(|_| self.has_only_noops).unwrap_or(self.age);
-        self.since.map(|since| since + age)
+        self.since.map(|since| since + self.held_for().unwrap_or(self.age))
     }
 
-    fn holds_noops(&self) -> bool {
-        self.has_only_noops && self.noop_wait.is_some()
+    /// How long the open run waits, if it has only no-ops and these may wait longer.
+    fn held_for(&self) -> Option<Duration> {
+        self.noop_wait.filter(|_| self.has_only_noops)
     }
 
     fn run(&mut self, slice: Option<ClosedSlice>) -> Option<Run> {
@@ -419,7 +417,7 @@ mod tests {
                 assert!(cutter.add(position(entry).unwrap(), entry.as_bytes()).is_none());
             }
             assert_eq!(cutter.due(), Some(Instant::now() + age), "{entries:?}");
-            assert!(cutter.flush().is_some() && !cutter.holds_noops());
+            assert!(cutter.flush().is_some() && cutter.held_for().is_none());
         }
     }
 
