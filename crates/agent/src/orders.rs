@@ -215,6 +215,12 @@ async fn follow(
     let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
     let mut trials: BTreeMap<u64, AbortHandle> = BTreeMap::new();
     let rate = Arc::new(SharedRate::new(settings.read_rate));
+    let start = |order: StreamOrder| {
+        let (settings, service, source) = (settings.clone(), service.clone(), source.clone());
+        let (reports, rate) = (reports.clone(), rate.clone());
+        let run = stream::run(host.clone(), settings, service, source, reports, rate, order);
+        host.spawn(run).abort_handle()
+    };
     let (mut heard, mut known) = (false, None);
     loop {
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
@@ -246,34 +252,11 @@ async fn follow(
                 }
                 if known.is_none() || known != reply.digest {
                     known = reply.digest;
-                    let seeds = reply
-                        .deployments
-                        .iter()
-                        .filter_map(|order| Some((order.deployment.clone(), order.seeds.clone()?)));
-                    reports.change(|reported| reported.seeds = seeds.collect());
-                    let wanted = reply.deployments.into_iter().flat_map(StreamOrder::all_of);
-                    let wanted = wanted.map(|order| (order.key(), order)).collect();
                     let before = streams.len();
-                    for order in change(&mut streams, &reports, wanted) {
-                        tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
-                        let run = stream::run(
-                            host.clone(),
-                            settings.clone(),
-                            service.clone(),
-                            source.clone(),
-                            reports.clone(),
-                            rate.clone(),
-                            order.clone(),
-                        );
-                        let task = host.spawn(run);
-                        let abort = task.abort_handle();
-                        streams.insert(order.key(), Running { order, abort });
-                    }
+                    take_orders(&mut streams, &reports, reply.deployments, start);
                     service.set_streams(streams.len());
-                    if streams.len() > before
-                        && let Some(warning) =
-                            open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit))
-                    {
+                    let lack = open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit));
+                    if let Some(warning) = lack.filter(|_| streams.len() > before) {
                         tracing::warn!("{warning}");
                     }
                 }
@@ -291,6 +274,23 @@ async fn follow(
             continue;
         }
         tokio::time::sleep(settings.orders_every - asked.elapsed().min(wait)).await;
+    }
+}
+
+/// Makes the running streams those that the orders name.
+fn take_orders(
+    streams: &mut BTreeMap<StreamKey, Running>,
+    reports: &AgentReports,
+    orders: Vec<DeploymentOrder>,
+    start: impl Fn(StreamOrder) -> AbortHandle,
+) {
+    let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
+    reports.change(|reported| reported.seeds = orders.iter().filter_map(seeds).collect());
+    let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
+    for order in change(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
+        tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
+        let abort = start(order.clone());
+        streams.insert(order.key(), Running { order, abort });
     }
 }
 

@@ -1,6 +1,5 @@
 //! Requests of agents: for orders, and with data.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +17,16 @@ use headwater_backup::base::submit::submit;
 use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::node::sharding;
 use headwater_backup::replica_set::health;
-use headwater_cluster::{Command, Deployment, State, checkpoints, placement};
-use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_cluster::{Command, State, placement};
+use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{
-    DeploymentOrder, MemberOrder, OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply,
-    PollRequest, Refusal, RefusalKind,
+    OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, Refusal, RefusalKind,
 };
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
+use crate::orders::Orders;
 use crate::router::Router;
 use crate::router::{LONG, SHORT};
 
@@ -41,6 +41,7 @@ pub struct Ingest {
     pub(crate) peers: Arc<Peers>,
     pub(crate) agents: Arc<Agents>,
     pub(crate) leadership: Arc<Leadership>,
+    pub(crate) orders: Mutex<Orders>,
     /// Limits the reports of batches that are on their way to other nodes, since each takes a connection.
     pub(crate) forwards: Semaphore,
 }
@@ -48,11 +49,10 @@ pub struct Ingest {
 impl Ingest {
     /// The deployments that an agent shall stream: those of which it has the lease, limited to the scope of its key.
     pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, Refusal> {
-        let scope = request.scope.clone();
-        let within = |name: &DeploymentName| scope.is_empty() || scope.contains(name);
-        request.clusters.retain(|report| within(&report.deployment));
-        request.faults.retain(|fault| within(&fault.deployment));
-        request.tried.retain(|tried| within(&tried.deployment));
+        let sent = request.clone();
+        request.clusters.retain(|report| sent.covers(&report.deployment));
+        request.faults.retain(|fault| sent.covers(&fault.deployment));
+        request.tried.retain(|tried| sent.covers(&tried.deployment));
         self.agents.record(request.clone()).await;
         let mut states = self.ctx.control.watch();
         let deployments = states.borrow().deployments.len();
@@ -69,8 +69,8 @@ impl Ingest {
         }
         // Filtered again for a leader of an earlier release, because an order contains a password: the agent may claim the id
         // of another one, or its key may have been replaced by one with a smaller scope.
-        reply.deployments.retain(|order| within(&order.deployment));
-        reply.trials.retain(|order| within(&order.deployment));
+        reply.deployments.retain(|order| request.covers(&order.deployment));
+        reply.trials.retain(|order| request.covers(&order.deployment));
         Ok(reply)
     }
 
@@ -92,32 +92,11 @@ impl Ingest {
 
     /// The orders for an agent, according to this node's copy of the control state.
     fn local_orders(&self, request: &OrdersRequest) -> OrdersReply {
-        let (state, agent) = (self.ctx.control.state(), request.agent.as_str());
-        // The digest must tell nothing of the passwords outside the scope, and must change with the scope.
-        let within = |name| request.scope.is_empty() || request.scope.contains(name);
-        let leased = |name| state.leases.get(name).is_some_and(|lease| lease.agent == agent);
-        let orders = state
-            .deployments
-            .iter()
-            .filter(|(name, d)| d.active && within(name) && leased(name));
-        let deployments = orders.map(|(name, d)| DeploymentOrder {
-            deployment: name.clone(),
-            uri: d.uri.clone(),
-            members: sharding::orders(d),
-            stored_as: d.stored_as.clone(),
-            seeds: seeds(&state, name, d),
-        });
-        let deployments: Vec<DeploymentOrder> = deployments.collect();
-        // Another release may hash differently, which costs one full reply.
-        let digest = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&deployments));
+        let state = self.ctx.control.state();
+        let trials = self.agents.known().trials_of(&state, &request.agent);
         OrdersReply {
-            deployments: if digest == request.known {
-                Vec::new()
-            } else {
-                deployments
-            },
-            digest,
-            trials: self.agents.known().trials_of(&state, agent),
+            trials,
+            ..self.orders.lock().reply(state, request)
         }
     }
 
@@ -147,10 +126,10 @@ impl Ingest {
         }
         let replies = batch.polls.into_iter().map(async |(set, report)| {
             let reply = async {
-                let _turn = match self.router.is_local(&set) {
-                    true => None,
-                    false => self.forwards.acquire().await.ok(),
-                };
+                if self.router.is_local(&set) {
+                    return self.poll_here(&set, report).await;
+                }
+                let _turn = self.forwards.acquire().await;
                 self.poll(&set, report).await
             };
             tokio::time::timeout(BATCH_WITHIN, reply).await.ok()?.ok()
@@ -216,21 +195,4 @@ impl Ingest {
         }
         Ok(())
     }
-}
-
-/// Where the servers that a deployment's connection string should lead to were last seen.
-fn seeds(state: &State, name: &DeploymentName, deployment: &Deployment) -> Option<MemberOrder> {
-    if deployment.sharding.is_some() {
-        let config = checkpoints::config_server_set(state, name)?;
-        return sharding::orders(deployment)
-            .into_iter()
-            .find(|member| member.set == config.set());
-    }
-    let mut sets = state.replica_sets.range(ReplicaSetId::all_of(name));
-    let (stored, record) = sets.find(|(_, record)| !record.members.is_empty())?;
-    let renamed = deployment.stored_as.iter().find(|(_, former)| *former == stored.set());
-    Some(MemberOrder {
-        set: renamed.map_or(stored.set(), |(present, _)| present).to_owned(),
-        hosts: record.members.clone(),
-    })
 }

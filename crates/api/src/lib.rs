@@ -18,6 +18,7 @@ mod keys;
 mod membership;
 mod metrics;
 mod namespaces;
+mod orders;
 mod overview;
 mod past;
 mod present;
@@ -211,6 +212,7 @@ impl Api {
             peers: peers.clone(),
             agents: agents.clone(),
             leadership: leadership.clone(),
+            orders: Default::default(),
             forwards: tokio::sync::Semaphore::new(headwater_model::limits::SERVICE_CALLS_AT_ONCE),
         });
         Api {

@@ -55,6 +55,13 @@ pub struct OrdersRequest {
     pub known: Option<u64>,
 }
 
+impl OrdersRequest {
+    /// Whether the agent's key is for this deployment.
+    pub fn covers(&self, deployment: &DeploymentName) -> bool {
+        self.scope.is_empty() || self.scope.contains(deployment)
+    }
+}
+
 /// A sharded cluster as its config servers describe it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterReport {

@@ -32,9 +32,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 async fn orders(request: Authorized, mut orders: OrdersRequest) -> Answer<OrdersReply> {
-    let caller = &request.caller;
-    orders.faults.retain(|fault| caller.covers(&fault.deployment));
-    orders.scope.clone_from(&caller.scope);
+    orders.scope.clone_from(&request.caller.scope);
     Ok(request.api.ingest.orders(orders).await?)
 }
 
