@@ -460,15 +460,16 @@ fn apply_watched(
 impl Work for OplogApplyWork {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.require_repairs()?;
-        let mut pace = NextStep::Idle;
+        let (mut pace, mut has_applied) = (NextStep::Idle, false);
         let mut bound = ApplyLimit::Free;
         for _ in 0..SLICES_A_STEP {
-            let slice = match self.held.take() {
-                Some(slice) => slice,
-                None => match self.reader.next().await? {
-                    Some(slice) => slice,
-                    None => break,
-                },
+            let next = match self.held.take() {
+                None => self.reader.next().await?,
+                held => held,
+            };
+            let Some(slice) = next else {
+                pace = NextStep::Idle;
+                break;
             };
             // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
             // here, so a slice from before that has nothing that must wait.
@@ -484,11 +485,12 @@ impl Work for OplogApplyWork {
                 self.apply(&slice, None).await?;
             }
             self.head.flush_if_needed().await?;
-            pace = NextStep::Again;
+            (pace, has_applied) = (NextStep::Again, true);
         }
         if pace == NextStep::Idle {
             bound = self.bound()?;
-        } else if self.looks.failures() >= LOOKS_UNTIL_SETTLED {
+        }
+        if has_applied && self.looks.failures() >= LOOKS_UNTIL_SETTLED {
             self.next_look = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
         }
         if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {

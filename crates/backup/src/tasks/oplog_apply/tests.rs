@@ -170,3 +170,14 @@ async fn only_the_no_ops_of_a_large_cluster_wait_longer_for_a_recovery_image() {
         assert_eq!(gets_an_image(&mut work, &noop).await, is_due);
     }
 }
+
+#[tokio::test]
+async fn only_a_backlog_takes_another_step_at_once() {
+    let mut work = after_initial_sync().await;
+    for _ in 0..=SLICES_A_STEP {
+        store_entry(&work, rawdoc! { "op": "n", "ns": "", "o": {} }).await;
+    }
+    assert_eq!(work.step().await.unwrap(), NextStep::Again);
+    assert!(matches!(work.step().await.unwrap(), NextStep::After(_)));
+    assert_eq!(work.head.head.applied(), work.oplog.range().unwrap().1);
+}
