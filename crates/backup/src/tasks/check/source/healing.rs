@@ -85,8 +85,8 @@ pub(super) fn may_help(state: &State, set: &ReplicaSetId) -> bool {
 
 /// Whether the recovery image or the newest snapshot needs a lost block.
 pub(in crate::tasks::check) fn is_due(state: &State, set: &ReplicaSetId) -> bool {
-    let newest = newest_snapshot(state, set);
-    of_blocks(state, set).any(|damage| damage.head || newest.is_some_and(|id| damage.snapshots.contains(id)))
+    let newest = || newest_snapshot(state, set);
+    of_blocks(state, set).any(|damage| damage.head || newest().is_some_and(|id| damage.snapshots.contains(id)))
 }
 
 impl Run {
