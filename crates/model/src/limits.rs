@@ -222,7 +222,7 @@ pub const IDLE_POLL_PAUSE_MAX_MS: u64 = 2000;
 /// A slice of an idle source gets one more of the server's no-ops for every so many streams of its agent, since each slice
 /// is a durable write. An agent with up to 1200 idle streams then sends at most 40 slices a second…
 pub const STREAMS_PER_HELD_NOOP: usize = 400;
-/// …but no more no-ops than this wait for the next. The lag then stays within half of the shortest `alerts.oplogLag`.
+/// …but no more no-ops than this wait for the next. The lag then reaches about half of the shortest `alerts.oplogLag`.
 pub const HELD_NOOPS_MAX: usize = 2;
 /// Idle recovery images and rounds of the groom wait one interval for every so many replica sets, since each writes to the
 /// cluster's one Raft log. At one a minute, this many take about a hundredth of a core. The leader's checks of the catalog and

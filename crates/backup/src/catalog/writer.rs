@@ -1,7 +1,8 @@
 //! Keeps the catalog in the store up to date (`crates/store/src/catalog.rs`), so that a cluster can be recovered from the
 //! store alone.
 //!
-//! A catalog is due at the next check if anything changed that a recovery needs, and within half a minute if only recovery images changed.
+//! A catalog is due at the next check if anything changed that a recovery needs, and within half a minute if only
+//! recovery images changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
