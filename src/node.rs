@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use headwater_agent::AgentSettings;
 use headwater_api::{Daemon, Environment, StartOptions};
 use headwater_backup::base::settings::{Measure, Tuning};
 use headwater_client::ca_certificates;
@@ -28,16 +29,6 @@ use crate::master_keys;
 /// Pause before a store that did not answer is opened again. The client of a bucket has retried for 30 s by then.
 const STORE_PAUSE: Duration = Duration::from_secs(5);
 
-/// What a node needs to start.
-pub struct NodeSettings {
-    /// The validated settings.
-    pub settings: Settings,
-    /// The API keys that it accepts.
-    pub keys: Keys,
-    /// Whether the first node of `cluster.join` begins the cluster, if the store belongs to none.
-    pub bootstrap: bool,
-}
-
 /// A running node.
 pub struct Node {
     /// The daemon.
@@ -48,50 +39,22 @@ pub struct Node {
     pub tls: Option<TlsAcceptor>,
 }
 
-/// What an agent needs to run.
-pub struct AgentSettings {
-    /// Addresses of the backup servers, tried in turn.
-    pub services: Vec<String>,
-    /// The API key that it sends.
-    pub key: String,
-    /// CA certificates, PEM, for a service with `https`; `None` for those of the system.
-    pub ca_pem: Option<Vec<u8>>,
-    /// Its own id.
-    pub id: String,
-    /// Bytes per second that it reads in initial syncs; `None` for no limit.
-    pub read_rate: Option<u64>,
-    /// How many collections, or parts of large ones, it reads at once.
-    pub scans_at_once: usize,
-}
-
 /// Starts a node. Must be called on a runtime with several threads.
-pub async fn start_node(
-    NodeSettings {
-        settings,
-        keys,
-        bootstrap,
-    }: NodeSettings,
-    cluster_key: &str,
-) -> anyhow::Result<Node> {
+///
+/// With `bootstrap`, the first node of `cluster.join` begins the cluster, if the store belongs to none.
+pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluster_key: &str) -> anyhow::Result<Node> {
     raise_open_files();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"), folder = %settings.dir.display(), store = %settings.store, listen = %settings.listen,
         "Headwater starts"
     );
-    let stores = [
-        Some(&settings.store),
-        settings.oplog_store.as_ref(),
-        settings.sync_store.as_ref(),
-    ];
-    let stores = stores.into_iter().flatten().filter_map(|store| match store {
-        StoreUri::File(folder) => Some(folder),
-        _ => None,
-    });
-    stores.chain([&settings.dir]).for_each(|folder| warn_of_open(folder));
+    store_folders(settings)
+        .chain([&settings.dir])
+        .for_each(|folder| warn_of_open(folder));
     let host = Host::real()?;
-    let opened = open_stores(&settings, &host).await.context("cannot open the store")?;
+    let opened = open_stores(settings, &host).await.context("cannot open the store")?;
     let key = ClusterKey::new(cluster_key);
-    let tls = tls(&settings)?;
+    let tls = tls(settings)?;
     let calls = tls.as_ref().map(|(_, ca)| ca.as_deref());
     let transport = HttpTransport::new(host.clone(), key.clone(), calls).context("the HTTP client cannot start")?;
     let disk = open_disk(&host, &settings.dir)
@@ -109,25 +72,25 @@ pub async fn start_node(
         host: host.clone(),
         disk,
         stores: opened,
-        places: places(&settings),
+        places: places(settings),
         network: Arc::new(transport),
         tls: tls.clone(),
         scratch: Some(settings.dir.join("scratch")),
     };
     let options = StartOptions {
-        address: advertised(&settings),
+        address: advertised(settings),
         bootstrap,
         keys: [(KeyRole::Admin, keys.admin), (KeyRole::Agent, keys.agent)],
         log_entries: None,
     };
     let complete = |tuning| Tuning {
-        directories: directories(&settings),
+        directories: directories(settings),
         machine: Some(Arc::new(machine)),
         channels,
         keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),
         ..tuning
     };
-    let daemon = headwater_api::start(env, &settings, options, complete).await?;
+    let daemon = headwater_api::start(env, settings, options, complete).await?;
     let door = PeerEndpoint {
         key,
         cluster: daemon.cluster.clone(),
@@ -150,17 +113,19 @@ async fn open_stores(settings: &Settings, host: &Host) -> Result<Opened, StoreEr
     }
 }
 
+/// The stores that are directories.
+fn store_folders(settings: &Settings) -> impl Iterator<Item = &PathBuf> {
+    let separate = settings.oplog_store.iter().chain(&settings.sync_store);
+    let stores = [&settings.store].into_iter().chain(separate);
+    stores.filter_map(|store| match store {
+        StoreUri::File(folder) => Some(folder),
+        _ => None,
+    })
+}
+
 /// Measures the node's own folder, and the stores that are directories.
 pub fn directories(settings: &Settings) -> Measure {
-    let stores = [
-        Some(&settings.store),
-        settings.oplog_store.as_ref(),
-        settings.sync_store.as_ref(),
-    ];
-    let stores = stores.into_iter().flatten().filter_map(|store| match store {
-        StoreUri::File(folder) => Some(folder.clone()),
-        _ => None,
-    });
+    let stores = store_folders(settings).cloned();
     let mut folders: Vec<PathBuf> = [settings.dir.clone()].into_iter().chain(stores).collect();
     // By default the store is within the node's folder, which is measured already.
     folders.dedup_by(|next, first| next.starts_with(first));
@@ -230,14 +195,10 @@ pub fn advertised(settings: &Settings) -> String {
 }
 
 /// Runs an agent until `stop` becomes true. Fails only with errors that no retry can cure.
-pub async fn run_agent(settings: AgentSettings, stop: watch::Receiver<bool>) -> anyhow::Result<()> {
+pub async fn run_agent(mut settings: AgentSettings, stop: watch::Receiver<bool>) -> anyhow::Result<()> {
     raise_open_files();
-    let mut agent = headwater_agent::AgentSettings::new(settings.services, settings.key, settings.id);
-    agent.host_name = host_name();
-    agent.ca_pem = settings.ca_pem;
-    agent.read_rate = settings.read_rate;
-    agent.scans_at_once = settings.scans_at_once;
-    headwater_agent::run(Host::real()?, agent, stop).await?;
+    settings.host_name = host_name();
+    headwater_agent::run(Host::real()?, settings, stop).await?;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use headwater_agent::AgentSettings;
 use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
 use headwater_client::ca_certificates;
 use headwater_client::exit::Exit;
@@ -13,8 +14,7 @@ use tokio::sync::watch;
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::logging::{self, LogFormat};
-use crate::node::{self, AgentSettings};
-use crate::{keys, local, signals, systemd};
+use crate::{keys, local, node, signals, systemd};
 
 /// Run an agent, which reads databases and sends them to the backup server.
 ///
@@ -67,14 +67,14 @@ impl Agent {
         let services = local::checked_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
         let id_file = self.id_file.unwrap_or_else(|| key_file.with_file_name("agent.id"));
-        let settings = AgentSettings {
-            services,
-            key: keys::read(&key_file)?,
-            ca_pem: ca_certificates::read(global.ca_file.as_deref())?,
-            id: keys::agent_id(&id_file)?,
-            read_rate,
-            scans_at_once: self.scans,
-        };
+        let (key, ca_pem) = (
+            keys::read(&key_file)?,
+            ca_certificates::read(global.ca_file.as_deref())?,
+        );
+        let mut settings = AgentSettings::new(services, key, keys::agent_id(&id_file)?);
+        settings.ca_pem = ca_pem;
+        settings.read_rate = read_rate;
+        settings.scans_at_once = self.scans;
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
             systemd::ready_until(signals::stop_requested(), &[], || status.clone()).await;

@@ -14,7 +14,7 @@ use headwater_service::Listen;
 use crate::cli::global::Global;
 use crate::cli::typed;
 use crate::logging::{self, LogFormat};
-use crate::node::{self, Node, NodeSettings};
+use crate::node::{self, Node};
 use crate::{keys, signals, systemd};
 
 /// Run the backup server.
@@ -118,11 +118,7 @@ impl Daemon {
         let admin_key = keys::admin_file(&settings.dir);
         // A start may wait long for other nodes, and the first process of a container ignores signals without a handler.
         let mut stop = std::pin::pin!(signals::stop_requested());
-        let starting = start(NodeSettings {
-            settings,
-            keys,
-            bootstrap: self.bootstrap,
-        });
+        let starting = start(&settings, keys, self.bootstrap);
         let node = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),
@@ -188,12 +184,12 @@ pub fn resolved<T, const N: usize>(
 }
 
 /// Starts a node; the failure says why it cannot start.
-pub async fn start(settings: NodeSettings) -> Outcome<Node> {
-    let cluster_key = cluster_key(&settings.settings).await?;
-    let (dir, is_named) = (settings.settings.dir.clone(), settings.settings.cluster_key.is_some());
-    let node = node::start_node(settings, &cluster_key).await.map_err(cannot_start)?;
-    if is_named {
-        keys::keep_of_cluster(&dir, &cluster_key)?;
+pub async fn start(settings: &Settings, keys: keys::Keys, bootstrap: bool) -> Outcome<Node> {
+    let cluster_key = cluster_key(settings).await?;
+    let started = node::start_node(settings, keys, bootstrap, &cluster_key).await;
+    let node = started.map_err(cannot_start)?;
+    if settings.cluster_key.is_some() {
+        keys::keep_of_cluster(&settings.dir, &cluster_key)?;
     }
     Ok(node)
 }

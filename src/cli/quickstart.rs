@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use headwater_agent::settings::SCANS_AT_ONCE;
+use headwater_agent::AgentSettings;
 use headwater_client::client::Access;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -22,7 +22,6 @@ use crate::cli::uri::Source;
 use crate::cli::{agent, daemon, typed};
 use crate::local::{self, Local};
 use crate::logging::{self, LogFormat};
-use crate::node::{AgentSettings, NodeSettings};
 use crate::output::{Format, bytes};
 use crate::restore_point;
 use crate::{keys, signals};
@@ -85,20 +84,10 @@ impl Quickstart {
             key: keys.admin.clone(),
             ca_pem: None,
         })?;
-        let agent_settings = AgentSettings {
-            services: vec![url.clone()],
-            key: keys.agent.clone(),
-            ca_pem: None,
-            id: keys::agent_id(&dir.join("agent.id"))?,
-            read_rate: settings.agent_read_rate,
-            scans_at_once: SCANS_AT_ONCE,
-        };
-        let node = daemon::start(NodeSettings {
-            settings,
-            keys,
-            bootstrap: false,
-        })
-        .await?;
+        let id = keys::agent_id(&dir.join("agent.id"))?;
+        let mut agent_settings = AgentSettings::new(vec![url.clone()], keys.agent.clone(), id);
+        agent_settings.read_rate = settings.agent_read_rate;
+        let node = daemon::start(&settings, keys, false).await?;
 
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
