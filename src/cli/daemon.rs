@@ -152,6 +152,14 @@ fn status_line(node: &Node) -> String {
     }
 }
 
+/// The flags `--store` and `--master-key-file`, for [`settings`].
+pub fn store_flags(store: Option<String>, key_file: Option<String>) -> [(Key, &'static str, Option<String>); 2] {
+    [
+        (settings_keys::STORE_URI, "--store", store),
+        (settings_keys::ENCRYPTION_MASTER_KEY_FILE, "--master-key-file", key_file),
+    ]
+}
+
 /// Merges the settings from flags, environment and file.
 pub fn settings<const N: usize>(
     flags: [(Key, &'static str, Option<String>); N],

@@ -16,7 +16,6 @@ use headwater_backup::recovery::plan::Report;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
-use headwater_config::keys as settings_keys;
 use headwater_model::{DeploymentName, KeyRole, Ts};
 use headwater_protocol::internal::ClusterKey;
 use headwater_service::{Listen, PeerEndpoint};
@@ -110,15 +109,7 @@ impl Wanted {
             config,
             master_key_file,
         } = self.options;
-        let master_keys = master_key_file.map(|path| path.display().to_string());
-        let flags = [
-            (settings_keys::STORE_URI, "--store", store),
-            (
-                settings_keys::ENCRYPTION_MASTER_KEY_FILE,
-                "--master-key-file",
-                master_keys,
-            ),
-        ];
+        let flags = daemon::store_flags(store, master_key_file.map(|path| path.display().to_string()));
         let settings = daemon::settings(flags, config.as_deref())?;
         let mut recovery = Recovery::open(&settings, Access::Read, self.deployment.as_ref()).await?;
         if self.checks_blocks {

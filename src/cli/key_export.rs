@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
-use headwater_config::{Settings, keys as settings_keys};
+use headwater_config::Settings;
 use headwater_host::real::read_pem;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::Access;
@@ -57,14 +57,7 @@ impl Export {
             let failure = Failure::new(Exit::Conflict, format!("{} already exists", folder.display()));
             return Err(failure.help("choose another name: an older kit may have keys that this one lacks"));
         }
-        let flags = [
-            (settings_keys::STORE_URI, "--store", self.store),
-            (
-                settings_keys::ENCRYPTION_MASTER_KEY_FILE,
-                "--master-key-file",
-                self.master_key_file,
-            ),
-        ];
+        let flags = daemon::store_flags(self.store, self.master_key_file);
         let (settings, kit) = daemon::resolved(flags, self.config.as_deref(), |sources| {
             Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
         })?;

@@ -122,12 +122,6 @@ pub struct Restore {
     from: FromStore,
 }
 
-/// The ways to name the server of `--to-uri`.
-const ONE: Names = Names {
-    file_flag: "--to-uri-file",
-    variable: "HEADWATER_TARGET_URI",
-};
-
 const DESTINATIONS: [&str; 7] = [
     "--to-uri",
     "--to-uri-file",
@@ -258,7 +252,7 @@ impl Restore {
             self.to_cluster = uri::targets_from_file(file)?.into_iter().map(Some).collect();
         }
         if let Some(uri) = self.to_uri.take() {
-            self.to_uri = Some(ONE.with_password(uri)?);
+            self.to_uri = Some(uri::TARGET.with_password(uri)?);
         }
         for (_, uri) in self.to_cluster.iter_mut().flatten() {
             *uri = CLUSTER.with_password(std::mem::take(uri))?;

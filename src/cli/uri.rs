@@ -64,6 +64,12 @@ pub struct Names {
     pub variable: &'static str,
 }
 
+/// The ways to name the server that a command writes to.
+pub const TARGET: Names = Names {
+    file_flag: "--to-uri-file",
+    variable: "HEADWATER_TARGET_URI",
+};
+
 impl Names {
     /// Adds the password if the connection string has a user without one: asks for it at a terminal, and fails in scripts.
     pub fn with_password(&self, uri: String) -> Outcome<String> {
@@ -110,6 +116,11 @@ pub fn from_file(path: &Path) -> Outcome<String> {
             Err(Failure::new(Exit::Usage, message).help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
         }
     }
+}
+
+/// The connection string in the file if one is named, else that of the flag.
+pub fn from_file_or(file: Option<&Path>, flag: Option<String>) -> Outcome<Option<String>> {
+    Ok(file.map(from_file).transpose()?.or(flag))
 }
 
 /// A member of a sharded cluster, and the connection string of the replica set that it is restored to.
@@ -217,11 +228,7 @@ mod tests {
 
     #[test]
     fn the_error_about_a_missing_password_shows_three_ways_to_give_it() {
-        let names = Names {
-            file_flag: "--to-uri-file",
-            variable: "HEADWATER_TARGET_URI",
-        };
-        let help = names.no_password("ann").help.unwrap();
+        let help = TARGET.no_password("ann").help.unwrap();
         for way in ["HEADWATER_TARGET_URI", "--to-uri-file FILE", "--to-uri-file -"] {
             assert!(help.contains(way), "{help}");
         }

@@ -78,12 +78,7 @@ impl Diff {
             Second::Instant(at) => (at, false),
             Second::Source => (At::Latest, true),
         };
-        let given = self
-            .to_uri_file
-            .as_deref()
-            .map(uri::from_file)
-            .transpose()?
-            .or(self.to_uri);
+        let given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
         let given = given.or_else(|| typed::variable(URI.variable).filter(|_| to_source));
         let request = DiffRequest {
             namespaces: self.ns,

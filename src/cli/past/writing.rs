@@ -8,15 +8,10 @@ use headwater_model::DeploymentName;
 
 use crate::cli::{typed, uri};
 
-const URI: uri::Names = uri::Names {
-    file_flag: "--to-uri-file",
-    variable: "HEADWATER_TARGET_URI",
-};
-
 #[derive(Clone, Debug, Args)]
 pub(super) struct Writing {
     /// Connection string of the source, with write permission on the collection. Omit the password to be prompted
-    #[arg(long, value_name = "URI", env = URI.variable, hide_env_values = true, value_parser = typed::text)]
+    #[arg(long, value_name = "URI", env = uri::TARGET.variable, hide_env_values = true, value_parser = typed::text)]
     #[arg(required_unless_present = "to_uri_file")]
     to_uri: Option<String>,
     /// Read --to-uri from this file, which takes precedence; - for standard input
@@ -33,10 +28,8 @@ pub(super) struct Writing {
 impl Writing {
     /// The connection string, with its password.
     pub fn uri(&self) -> Outcome<String> {
-        URI.with_password(match &self.to_uri_file {
-            Some(file) => uri::from_file(file)?,
-            None => self.to_uri.clone().unwrap_or_default(),
-        })
+        let given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri.clone())?;
+        uri::TARGET.with_password(given.unwrap_or_default())
     }
 }
 

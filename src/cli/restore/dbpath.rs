@@ -174,13 +174,8 @@ pub struct BuildIndexes {
 impl BuildIndexes {
     /// Runs the command.
     pub async fn run(self, format: Format) -> Outcome {
-        let uri = self
-            .to_uri_file
-            .as_deref()
-            .map(uri::from_file)
-            .transpose()?
-            .or(self.to_uri);
-        let uri = super::ONE.with_password(uri.unwrap_or_default())?;
+        let uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
+        let uri = uri::TARGET.with_password(uri.unwrap_or_default())?;
         let (target, mut left_out) = (Target::new(&uri, 1).await.map_err(server_failure)?, Vec::new());
         for directory in &self.directories {
             left_out.extend(build_pending(directory, &target).await?);

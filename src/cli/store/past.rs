@@ -9,7 +9,7 @@ use headwater_backup::recovery::history::{self, PastCatalog};
 use headwater_backup::store_move::PastCopy;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
-use headwater_config::keys::{ENCRYPTION_MASTER_KEY_FILE, STORE_URI};
+use headwater_config::keys::STORE_URI;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_store::backend::bucket::S3Bucket;
@@ -45,10 +45,7 @@ pub struct History {
 
 impl History {
     pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
-        let flags = [
-            (STORE_URI, "--store", self.store),
-            (ENCRYPTION_MASTER_KEY_FILE, "--master-key-file", self.master_key_file),
-        ];
+        let flags = daemon::store_flags(self.store, self.master_key_file);
         let settings = daemon::settings(flags, self.config.as_deref())?;
         let StoreUri::S3(place) = &settings.store else {
             let failure = Failure::new(
