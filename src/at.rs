@@ -72,11 +72,7 @@ fn ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
         (Some(span), _) | (None, Some(span)) => span.trim(),
         (None, None) => return None,
     };
-    let ms = match milliseconds(span) {
-        Ok(ms) => Some(ms),
-        Err(_) => in_words(span),
-    };
-    let Some(ms) = ms else {
+    let Some(ms) = milliseconds(span).ok().or_else(|| in_words(span)) else {
         let why =
             format!("{text:?} is not a duration; write a number with a unit, such as -15m, -1h30m or '2 hours ago'");
         return Some(Err(why));

@@ -278,7 +278,9 @@ fn run(cli: Cli) -> Outcome {
         Command::Alerts(alerts) => ask(global, alerts, alerts::Alerts::run),
         Command::Verify(verify) => ask(global, verify, verify::Verify::run),
         Command::Check(check) => ask(global, check, check::Check::run),
-        Command::RestoreVerification(verification) => ask(global, verification, verification::RestoreVerification::run),
+        Command::RestoreVerification(verification::RestoreVerification::Run(tested)) => {
+            ask(global, tested, verification::Tested::run)
+        }
         Command::Query(query) => read(global, store, query, past::query::Query::run),
         Command::Open(open) => read(global, store, open, past::open::Open::run),
         Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),

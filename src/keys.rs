@@ -46,7 +46,7 @@ pub fn of_cluster(dir: &Path, file: Option<&Path>, begins: bool) -> Outcome<Stri
     match file {
         Some(file) => read(file).map_err(without_cluster_key(&kept)),
         None if kept.exists() || !begins => read(&kept).map_err(without_cluster_key(&kept)),
-        None => make(&kept),
+        None => keep(&kept, random_hex(KEY_BYTES)),
     }
 }
 
@@ -84,7 +84,7 @@ pub fn of_node(dir: &Path) -> Outcome<Keys> {
 
 fn read_or_make(path: &Path) -> Outcome<String> {
     if !path.exists() {
-        return make_api_key(path);
+        return keep(path, new_api_key());
     }
     let key = read(path)?;
     match access::key_id(&key) {
@@ -94,10 +94,6 @@ fn read_or_make(path: &Path) -> Outcome<String> {
             Err(failure.help("remove the file: the daemon creates a new one, and the former key stops working"))
         }
     }
-}
-
-fn make_api_key(path: &Path) -> Outcome<String> {
-    keep(path, new_api_key())
 }
 
 /// A random API key.
@@ -156,10 +152,6 @@ pub fn agent_id(path: &Path) -> Outcome<String> {
     } else {
         keep(path, random_hex(8))
     }
-}
-
-fn make(path: &Path) -> Outcome<String> {
-    keep(path, random_hex(KEY_BYTES))
 }
 
 fn keep(path: &Path, text: String) -> Outcome<String> {

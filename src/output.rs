@@ -45,12 +45,17 @@ impl Format {
 /// Prints to standard output. A reader that has closed the pipe, such as `head`, is no error.
 pub fn print(text: &str) -> Outcome {
     let mut out = std::io::stdout().lock();
-    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+    is_pipe_closed(writeln!(out, "{text}").and_then(|()| out.flush())).map(drop)
+}
+
+/// Whether a write to standard output found that its reader has gone. Any other error is a failure.
+pub fn is_pipe_closed(written: std::io::Result<()>) -> Outcome<bool> {
+    match written {
         Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(Failure::new(
             Exit::Failed,
             format!("cannot write to standard output: {e}"),
         )),
-        _ => Ok(()),
+        written => Ok(written.is_err()),
     }
 }
 

@@ -106,7 +106,7 @@ impl Past {
         let name = Named::or_only(client, self.name).await?;
         let mut all = Vec::new();
         for member in name.members(client).await? {
-            let status: CheckStatus = client.get(&path(&name.deployment, "check", member.as_deref())).await?;
+            let status: CheckStatus = client.get(&path(&name.deployment, member.as_deref())).await?;
             all.push(status);
         }
         print_all(format, &all, status_text)
@@ -138,14 +138,14 @@ async fn start(client: &Client, format: Format, name: &Named, request: &CheckReq
             replica_set: member,
             ..request.clone()
         };
-        asked.push(client.post(&path(&name.deployment, "check", None), &request).await?);
+        asked.push(client.post(&path(&name.deployment, None), &request).await?);
     }
     finish(client, format, asked, wait).await
 }
 
-fn path(name: &DeploymentName, what: &str, member: Option<&str>) -> String {
+fn path(name: &DeploymentName, member: Option<&str>) -> String {
     let member = member.map_or_else(String::new, |member| format!("?replica_set={member}"));
-    format!("/api/v1/deployments/{name}/{what}{member}")
+    format!("/api/v1/deployments/{name}/check{member}")
 }
 
 /// Prints the result for one replica set, or those for several members of a cluster.
@@ -230,7 +230,7 @@ async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
 /// What keeps a check from starting: an earlier one of the same replica set, or a problem of the deployment.
 async fn before(client: &Client, view: &CheckView) -> Option<String> {
     let (deployment, set) = (view.replica_set.deployment(), view.replica_set.set());
-    let status: CheckStatus = client.get(&path(deployment, "check", Some(set))).await.ok()?;
+    let status: CheckStatus = client.get(&path(deployment, Some(set))).await.ok()?;
     let is_earlier = |other: &&CheckView| other.state == CheckState::Running && other.number < view.number;
     match status.checks.iter().find(is_earlier) {
         Some(earlier) => Some(format!("check {} runs first", earlier.number)),

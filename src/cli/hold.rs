@@ -11,7 +11,7 @@ use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, Holds
 use crate::cli::complete;
 use crate::cli::restore::instant;
 use crate::confirm;
-use crate::output::{Format, table, warning};
+use crate::output::{Format, counted, table, warning};
 use crate::restore_point;
 
 /// Keep the state before a loss until it is released.
@@ -93,7 +93,7 @@ impl Hold {
                 };
                 let about = format!(
                     "Hold {number} of {name} keeps {} and the {} h before {}. The retention policy may remove them afterwards.",
-                    snapshots(hold),
+                    counted(hold.snapshots as usize, "snapshot"),
                     hold.window_hours,
                     hold.time
                 );
@@ -110,13 +110,6 @@ impl Hold {
         format.print(&changed, |view| {
             warning(view.behind.as_ref()) + &list(std::slice::from_ref(view))
         })
-    }
-}
-
-fn snapshots(hold: &HoldView) -> String {
-    match hold.snapshots {
-        1 => "1 snapshot".to_owned(),
-        count => format!("{count} snapshots"),
     }
 }
 

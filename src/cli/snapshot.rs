@@ -35,7 +35,7 @@ pub enum Snapshot {
         #[arg(long)]
         wait: bool,
         /// How long to keep the snapshot [default: the schedule's retention]
-        #[arg(long, value_name = "TIME", value_parser = expiry)]
+        #[arg(long, value_name = "TIME", value_parser = milliseconds)]
         expires: Option<u64>,
         /// Keep the snapshot until it is released or deleted
         #[arg(long)]
@@ -84,7 +84,7 @@ pub enum Snapshot {
         #[arg(add = complete::snapshots())]
         id: SnapshotId,
         /// How long to keep the snapshot from now [default: until its current expiry date]
-        #[arg(long, value_name = "TIME", value_parser = expiry)]
+        #[arg(long, value_name = "TIME", value_parser = milliseconds)]
         expires: Option<u64>,
     },
     /// Delete one snapshot, or all that are older than a given age
@@ -145,11 +145,6 @@ async fn place(client: &Client, name: Option<DeploymentName>, id: SnapshotId) ->
     let name = deployment_name::or_only(client, name).await?;
     let id = snapshot_id::full_id(client, &name, id).await?;
     Ok(one(&name, &id))
-}
-
-/// Parses how long a snapshot is kept, in milliseconds.
-pub fn expiry(text: &str) -> Result<u64, String> {
-    milliseconds(text).map_err(|e| e.to_string())
 }
 
 /// The request that changes a snapshot. `expires` is a time from now, in milliseconds.

@@ -4,11 +4,12 @@ use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::Outcome;
+use headwater_config::quantity::milliseconds;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use serde_json::json;
 
-use crate::cli::snapshot::{all, expiry, one};
+use crate::cli::snapshot::{all, one};
 use crate::cli::{complete, losses, preview, snapshot_id, timeline, trash};
 use crate::confirm;
 use crate::output::{Format, bytes, counted};
@@ -28,7 +29,7 @@ pub struct Delete {
     #[arg(required_unless_present = "older_than", conflicts_with = "older_than", add = complete::snapshots())]
     id: Option<SnapshotId>,
     /// Delete all snapshots older than this, except kept and held ones and the newest
-    #[arg(long, value_name = "TIME", value_parser = expiry)]
+    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     older_than: Option<u64>,
     /// Delete it even if it is the last restorable point of the deployment
     #[arg(long, conflicts_with = "older_than")]

@@ -65,11 +65,7 @@ fn text(status: &StatusView) -> String {
     let unreached = unreached.map(|deployment| vec![deployment.name.to_string(), deployment.state.to_string()]);
     let rows = status.replica_sets.iter().map(row).chain(unreached).collect();
     let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
-    let mut out = table(&HEADER, rows, none);
-    out.push_str(&roles(&status.replica_sets));
-    out.push_str(&versions(&status.replica_sets));
-    out.push_str(&storage(&status.replica_sets));
-    out.push_str(&comparisons(&status.replica_sets));
+    let mut out = table(&HEADER, rows, none) + &details(&status.replica_sets);
     out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
     out.extend(status.copies.iter().map(copy_text));
     for locks in &status.locks {
@@ -114,11 +110,7 @@ const HEADER: [&str; 6] = [
 
 /// Replica sets as a table, with their problems below; without any, `none`.
 pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
-    let mut out = table(&HEADER, sets.iter().map(row).collect(), none);
-    out.push_str(&roles(sets));
-    out.push_str(&versions(sets));
-    out.push_str(&storage(sets));
-    out.push_str(&comparisons(sets));
+    let mut out = table(&HEADER, sets.iter().map(row).collect(), none) + &details(sets);
     for set in sets {
         if let Some(agent) = &set.agent {
             let ago = seconds(agent.seen_seconds_ago);
@@ -139,6 +131,11 @@ pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
         }
     }
     out
+}
+
+/// The lines that follow every table of replica sets.
+fn details(sets: &[ReplicaSetStatus]) -> String {
+    [roles(sets), versions(sets), storage(sets), comparisons(sets)].concat()
 }
 
 /// With more deployments than this, only `deployment show` says how much space each one takes.

@@ -6,11 +6,9 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_protocol::integrity::{CheckView, VerificationRequest};
 
-use crate::at;
 use crate::cli::deployment_name::Named;
-use crate::cli::{check, complete, snapshot_id};
+use crate::cli::{check, complete, past, restore};
 use crate::output::Format;
-use crate::restore_point;
 
 /// Which point in time is rebuilt.
 #[derive(Debug, Args)]
@@ -35,25 +33,14 @@ pub enum RestoreVerification {
     Run(Tested),
 }
 
-impl RestoreVerification {
-    /// Runs the command.
-    pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let RestoreVerification::Run(tested) = self;
-        tested.run(client, format).await
-    }
-}
-
 impl Tested {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let Tested { name, at, no_wait } = self;
-        let parse = |text: String| at::parse(&text, &restore_point::now());
-        let at = at.map(parse).transpose().map_err(|e| Failure::new(Exit::Usage, e))?;
+        let at = at.as_deref().map(restore::instant).transpose();
+        let at = at.map_err(|e| Failure::new(Exit::Usage, e))?;
         let name = Named::or_only(client, name).await?;
-        let at = match at {
-            Some(at) => Some(snapshot_id::of_instant(client, &name.deployment, at).await?),
-            None => None,
-        };
+        let at = past::resolved(client, &name, at).await?;
         let path = format!("/api/v1/deployments/{}/proof", name.deployment);
         let mut asked: Vec<CheckView> = Vec::new();
         for member in name.members(client).await? {

@@ -33,16 +33,11 @@ impl Waiting {
     }
 
     fn new(what: String, is_terminal: bool, now: Instant) -> Self {
-        let after = if is_terminal {
-            ON_TERMINAL_AFTER
-        } else {
-            IN_SCRIPTS_EVERY
-        };
         Waiting {
             what,
             is_terminal,
             began: now,
-            due: now + after,
+            due: now + interval(is_terminal),
             last_line: None,
         }
     }
@@ -70,12 +65,7 @@ impl Waiting {
 
     /// A terminal still shows the last line, so an unchanged one is not repeated there.
     fn next_line(&mut self, now: Instant, reason: Option<String>) -> Option<String> {
-        self.due = now
-            + if self.is_terminal {
-                ON_TERMINAL_AFTER
-            } else {
-                IN_SCRIPTS_EVERY
-            };
+        self.due = now + interval(self.is_terminal);
         let line = match reason {
             Some(reason) => format!("waiting for {}: {reason}", self.what),
             None => format!("waiting for {}: in progress", self.what),
@@ -83,6 +73,14 @@ impl Waiting {
         let is_new = self.last_line.as_ref() != Some(&line);
         self.last_line = Some(line.clone());
         (is_new || !self.is_terminal).then_some(line)
+    }
+}
+
+/// The time until the next line is due.
+fn interval(is_terminal: bool) -> Duration {
+    match is_terminal {
+        true => ON_TERMINAL_AFTER,
+        false => IN_SCRIPTS_EVERY,
     }
 }
 

@@ -10,8 +10,7 @@ const BEGIN: &str = "hw_";
 
 /// Builds the text of a key.
 pub fn key_text(id: [u8; 4], secret: [u8; 32]) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    format!("{BEGIN}{}_{}", hex(&id), hex(&secret))
+    format!("{BEGIN}{}_{}", hex::encode(id), hex::encode(secret))
 }
 
 /// The ID in the text of a key; `None` if the text is not a key.

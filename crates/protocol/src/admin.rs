@@ -6,7 +6,6 @@ use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, Names
 use serde::{Deserialize, Serialize};
 
 pub use crate::position::Position;
-use crate::restores::is_false;
 pub use crate::restores::*;
 
 /// A deployment to back up.
@@ -385,7 +384,7 @@ pub struct TimelineRange {
     /// The positions.
     pub range: Range,
     /// Whether some documents are lost at these positions. All others can be restored.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub damaged: bool,
 }
 

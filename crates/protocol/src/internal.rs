@@ -78,13 +78,12 @@ impl ClusterKey {
 
     /// The names and values of a call's headers.
     pub fn headers(&self, envelope: &Envelope, body: &[u8]) -> [(&'static str, String); 6] {
-        let nonce = envelope.nonce.iter().map(|byte| format!("{byte:02x}"));
         [
             (CLUSTER, envelope.cluster.clone()),
             (FROM, envelope.from.to_string()),
             (TO, envelope.to.to_string()),
             (KIND, envelope.kind.to_string()),
-            (NONCE, nonce.collect()),
+            (NONCE, hex::encode(envelope.nonce)),
             (SEAL, self.seal_call(envelope, body)),
         ]
     }

@@ -126,24 +126,24 @@ pub struct RestoreRequest {
     #[serde(default)]
     pub with_users: bool,
     /// Whether all users and roles are restored, whatever `include` says.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_users: bool,
     /// Whether the settings of the server are restored: default read and write concern, cluster parameters, query settings.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_settings: bool,
     /// Whether documents never expire at the target, although they do at the source.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_expiry: bool,
     /// Whether collections that exist at the target are replaced. Otherwise the restore is refused if one exists.
     #[serde(default)]
     pub drop: bool,
     /// Whether the target may run an older version of MongoDB than the source. Time series cannot be restored there,
     /// and options that it does not know are replaced.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_older_target: bool,
     /// Whether ranges of documents that a damaged backup has lost are left out and listed. Otherwise a restore that needs
     /// one fails.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_damaged: bool,
 }
 
@@ -166,10 +166,6 @@ impl RestoreRequest {
             skip_damaged: false,
         }
     }
-}
-
-pub(crate) fn is_false(value: &bool) -> bool {
-    !value
 }
 
 /// A new name for a namespace, or for all that fit a pattern. A `*` stands for the same text in both fields.
@@ -266,7 +262,7 @@ pub struct PlannedNamespace {
     /// Its approximate size as BSON, in bytes.
     pub bytes: u64,
     /// Whether `documents` is an estimate, as `bytes` always is.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_estimate: bool,
 }
 

@@ -1,12 +1,11 @@
 //! Prints results as they arrive, so that an answer of any size needs little memory.
 
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 
-use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::Outcome;
 use serde_json::Value;
 
-use crate::output::Format;
+use crate::output::{Format, is_pipe_closed};
 
 /// Results on standard output: lines of text, or one JSON document that begins with their list. After a failure that
 /// document is not closed, so no script takes it for complete.
@@ -48,16 +47,7 @@ impl Listing {
     }
 
     fn write(&mut self, text: &str) -> Outcome {
-        match std::io::stdout().write_all(text.as_bytes()) {
-            Err(e) if e.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
-            Err(e) => {
-                return Err(Failure::new(
-                    Exit::Failed,
-                    format!("cannot write to standard output: {e}"),
-                ));
-            }
-            Ok(()) => {}
-        }
+        self.is_closed |= is_pipe_closed(std::io::stdout().write_all(text.as_bytes()))?;
         Ok(())
     }
 }

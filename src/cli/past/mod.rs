@@ -45,7 +45,7 @@ impl Limits {
 }
 
 /// An optional instant, with the whole id if it names a snapshot.
-async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
+pub(super) async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
     match at {
         Some(at) => snapshot_id::of_instant(client, &source.deployment, at).await.map(Some),
         None => Ok(None),
