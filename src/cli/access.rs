@@ -197,29 +197,26 @@ fn scope(deployments: &[DeploymentName]) -> String {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_revocation_of_the_last_key_of_a_role_is_pointed_out() {
-        let view = |name: &str| KeyView {
+    fn view(name: &str, role: KeyRole, deployments: &[&str]) -> KeyView {
+        KeyView {
             name: name.parse().unwrap(),
             id: "0a1b2c3d".to_owned(),
-            role: KeyRole::Admin,
-            deployments: Vec::new(),
-            created: String::new(),
-        };
-        let all = [view("root"), view("spare")];
+            role,
+            deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
+            created: "2026-11-23T04:00:00Z".to_owned(),
+        }
+    }
+
+    #[test]
+    fn the_revocation_of_the_last_key_of_a_role_is_pointed_out() {
+        let all = ["root", "spare"].map(|name| view(name, KeyRole::Admin, &[]));
         assert!(revocation(&all[0], &all[..1]).ends_with("No other key has the role admin."));
         assert!(revocation(&all[0], &all).ends_with("1 key of the role admin would remain."));
     }
 
     #[test]
     fn a_list_of_keys_shows_what_they_are_for() {
-        let view = |deployments: &[&str]| KeyView {
-            name: "oncall".parse().unwrap(),
-            id: "0a1b2c3d".to_owned(),
-            role: KeyRole::Restorer,
-            deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
-            created: "2026-11-23T04:00:00Z".to_owned(),
-        };
+        let view = |deployments: &[&str]| view("oncall", KeyRole::Restorer, deployments);
         let shown = list(&[view(&["blog", "shop"]), view(&[])]);
         assert!(
             shown.contains("oncall  restorer  blog,shop    hw_0a1b2c3d_…"),

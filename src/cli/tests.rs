@@ -6,6 +6,21 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::read(arguments(line))
 }
 
+fn assert_parses(line: &str) {
+    if let Err(error) = parse(line) {
+        panic!("{line}: {error}");
+    }
+}
+
+/// Asserts that a test of this file passes in a process with these variables.
+fn run_again(test: &str, variables: &[(&str, &str)]) {
+    let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+    again.arg("--exact").arg(format!("cli::tests::{test}"));
+    let ended = again.envs(variables.iter().copied()).output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stdout);
+    assert!(ended.status.success() && said.contains("1 passed"), "{said}");
+}
+
 /// Splits a line as a shell would, as far as examples need it: with quotes, and an end at `|`, `>`, `&&` or two spaces.
 fn arguments(line: &str) -> Vec<String> {
     let mut arguments = Vec::new();
@@ -62,9 +77,7 @@ fn every_example_in_every_help_is_a_command_that_parses() {
             } else {
                 line
             };
-            if let Err(error) = parse(&line) {
-                panic!("{line}: {error}");
-            }
+            assert_parses(&line);
             seen += 1;
         }
     }
@@ -158,9 +171,7 @@ fn what_makes_sense_is_understood() {
         "headwater explain exit 8",
         "headwater explain settings",
     ] {
-        if let Err(error) = parse(line) {
-            panic!("{line}: {error}");
-        }
+        assert_parses(line);
     }
 }
 
@@ -264,12 +275,7 @@ fn commands_end_with_the_documented_code() {
 #[test]
 fn a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one() {
     if std::env::var_os("HEADWATER_KEY_FILE").is_none_or(|value| !value.is_empty()) {
-        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-        again.args([
-            "--exact",
-            "cli::tests::a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one",
-        ]);
-        for (name, value) in [
+        let variables = [
             ("HEADWATER_KEY_FILE", ""),
             ("HEADWATER_SERVICE", " "),
             ("HEADWATER_CONFIG", ""),
@@ -277,13 +283,9 @@ fn a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one() {
             ("HEADWATER_TARGET_CLUSTER", ""),
             ("HEADWATER_SOURCE_URI", "\r"),
             ("HEADWATER_CA_FILE", "\"/etc/ca.pem\"\r"),
-        ] {
-            again.env(name, value);
-        }
-        let ended = again.output().unwrap();
-        let said = String::from_utf8_lossy(&ended.stdout);
-        assert!(ended.status.success() && said.contains("1 passed"), "{said}");
-        return;
+        ];
+        let test = "a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one";
+        return run_again(test, &variables);
     }
     let global = parse("headwater status").unwrap().global;
     assert_eq!((global.key_file, global.service), (None, vec![]));
@@ -291,9 +293,7 @@ fn a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one() {
     let given = parse("headwater status --key-file f --output JSON").unwrap().global;
     assert_eq!((given.key_file, given.output), (Some("f".into()), Format::Json));
     for line in ["headwater daemon", "headwater restore shop --at latest --to-dir d"] {
-        if let Err(error) = parse(line) {
-            panic!("{line}: {error}");
-        }
+        assert_parses(line);
     }
     for line in [
         "headwater deployment add shop",
@@ -309,15 +309,8 @@ fn a_variable_without_a_value_says_nothing_and_quotes_are_not_part_of_one() {
 #[test]
 fn a_destination_on_the_command_line_counts_more_than_a_variable() {
     if std::env::var_os("HEADWATER_TARGET_URI").is_none() {
-        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-        again.args([
-            "--exact",
-            "cli::tests::a_destination_on_the_command_line_counts_more_than_a_variable",
-        ]);
-        let ended = again.env("HEADWATER_TARGET_URI", "mongodb://a").output().unwrap();
-        let said = String::from_utf8_lossy(&ended.stdout);
-        assert!(ended.status.success() && said.contains("1 passed"), "{said}");
-        return;
+        let test = "a_destination_on_the_command_line_counts_more_than_a_variable";
+        return run_again(test, &[("HEADWATER_TARGET_URI", "mongodb://a")]);
     }
     for destination in [
         "",
@@ -327,9 +320,7 @@ fn a_destination_on_the_command_line_counts_more_than_a_variable() {
         "--to-archive=-",
     ] {
         let line = format!("headwater restore shop --at latest {destination}");
-        if let Err(error) = parse(line.trim_end()) {
-            panic!("{line}: {error}");
-        }
+        assert_parses(line.trim_end());
     }
 }
 
