@@ -16,7 +16,7 @@ use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
-use crate::tree::{Child, Link, Place, Role, Steps, Subject, Supervised};
+use crate::tree::{Child, Place, Role, Steps, Subject, Supervised};
 
 pub(crate) struct LeaderSupervisor(Steps<Children>);
 
@@ -31,41 +31,26 @@ impl Supervised for LeaderSupervisor {
     type Work = Children;
 
     async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let (leadership, host) = (&node.leadership, &node.ctx.host);
+        let Node { ctx, leadership, .. } = &node;
         let mut children = vec![
             place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
             place.supervise(
                 Lane::Control,
                 Subject::Node,
                 &leadership.coordinator,
-                (node.ctx.clone(), leadership.clone()),
+                (ctx.clone(), leadership.clone()),
             ),
-            place.supervise_timer::<FeatureLevel>((node.ctx.clone(), node.peers.clone(), leadership.clone())),
+            place.supervise_timer::<FeatureLevel>(Lane::Control, (ctx.clone(), node.peers.clone(), leadership.clone())),
             // These read every deployment or the whole trash, which would delay pings.
-            place.supervise::<AlertMonitor>(
-                Lane::Data(0),
-                Subject::Node,
-                &Link::new(host),
-                (node.ctx.clone(), survey),
-            ),
-            place.supervise::<CatalogWriter>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
-            place.supervise::<TrashKeeper>(Lane::Data(1), Subject::Node, &Link::new(host), node.ctx.clone()),
+            place.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), survey)),
+            place.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
+            place.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
         ];
-        if LockWork::is_needed(&node.ctx) {
-            children.push(place.supervise::<LockKeeper>(
-                Lane::Data(1),
-                Subject::Node,
-                &Link::new(host),
-                node.ctx.clone(),
-            ));
+        if LockWork::is_needed(ctx) {
+            children.push(place.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
         }
-        for target in CopyWork::needed(&node.ctx) {
-            children.push(place.supervise::<Copier>(
-                Lane::Data(0),
-                Subject::Node,
-                &Link::new(host),
-                (node.ctx.clone(), target),
-            ));
+        for target in CopyWork::needed(ctx) {
+            children.push(place.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
         }
         Ok(LeaderSupervisor(Steps::new(Children { _children: children }, place)))
     }

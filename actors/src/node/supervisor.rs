@@ -122,17 +122,14 @@ impl Children {
                 (peers.clone(), node.leadership.clone(), duties.addresses.clone()),
             ),
             tree.supervise(Lane::Control, Subject::Node, &agents.registry, agents.clone()),
-            tree.supervise_timer::<StoreGuard>((node.store.clone(), duties.separate_stores.clone())),
-            tree.supervise_timer::<DiskMonitor>(peers.clone()),
+            tree.supervise_timer::<StoreGuard>(Lane::Control, (node.store.clone(), duties.separate_stores.clone())),
+            tree.supervise_timer::<DiskMonitor>(Lane::Control, peers.clone()),
         ];
-        permanent.extend(
-            duties
-                .tls
-                .clone()
-                .map(|tls| tree.supervise_timer::<CertificateReloader>((node.ctx.host.clone(), tls))),
-        );
+        if let Some(tls) = duties.tls.clone() {
+            permanent.push(tree.supervise_timer::<CertificateReloader>(Lane::Control, (node.ctx.host.clone(), tls)));
+        }
         if !node.ctx.tuning.channels.all.is_empty() {
-            permanent.push(tree.supervise_timer::<LeaderAlarm>(node.clone()));
+            permanent.push(tree.supervise_timer::<LeaderAlarm>(Lane::Control, node.clone()));
         }
         Children {
             seen: node.ctx.control.state(),
@@ -153,7 +150,7 @@ impl Children {
             node.leadership.since.send_replace(term.map(|_| Instant::now()));
             let start = || {
                 node.tree
-                    .supervise_timer::<LeaderSupervisor>((node.clone(), self.duties.survey.clone()))
+                    .supervise_timer::<LeaderSupervisor>(Lane::Control, (node.clone(), self.duties.survey.clone()))
             };
             self.leader = term.map(|term| (term, start()));
         }

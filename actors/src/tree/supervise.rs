@@ -46,9 +46,9 @@ impl Place {
         self.add_child(A::NAME, A::ROLE, subject).occupy(lane, link, given)
     }
 
-    /// Starts a child that serves the whole node, gets no messages, and is quick enough for the control lane.
-    pub(crate) fn supervise_timer<A: Supervised>(&self, given: A::Given) -> Child {
-        self.supervise::<A>(Lane::Control, Subject::Node, &Link::new(&self.host), given)
+    /// Starts a child that serves the whole node and gets no messages. On the control lane it must be quick.
+    pub(crate) fn supervise_timer<A: Supervised>(&self, lane: Lane, given: A::Given) -> Child {
+        self.supervise::<A>(lane, Subject::Node, &Link::new(&self.host), given)
     }
 
     /// Starts the actor of this place.
