@@ -115,11 +115,8 @@ pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, Snaps
             continue;
         };
         let spokesman = checkpoints::config_server_set(state, view.replica_set.deployment());
-        let known = all.iter_mut().map(|(_, other)| other);
-        match known
-            .into_iter()
-            .find(|other| other.id == view.id && !other.members.is_empty())
-        {
+        let mut known = all.iter_mut().map(|(_, other)| other);
+        match known.find(|other| other.id == view.id && !other.members.is_empty()) {
             Some(whole) => {
                 whole.logical_bytes += view.logical_bytes;
                 whole.stored_bytes += view.stored_bytes;

@@ -91,19 +91,10 @@ impl Verification {
                 .is_some_and(|verification| verification.agree)
         });
         let verification_due = scrub::verification_due(&known, self.ctx.tuning.verification_interval_s).map(rfc3339);
+        let (cycle, rhythm) = (known.scrub_cycle.as_ref(), self.ctx.tuning.scrub_schedule);
         Ok(CheckStatus {
-            scrub: scrub(
-                known.scrub_cycle.as_ref(),
-                stored,
-                self.ctx.tuning.scrub_schedule,
-                self.ctx.now_ms(),
-            ),
-            scrub_progress: describe_scrub(
-                known.scrub_cycle.as_ref(),
-                stored,
-                self.ctx.tuning.scrub_schedule,
-                self.ctx.now_ms(),
-            ),
+            scrub: scrub(cycle, stored, rhythm, self.ctx.now_ms()),
+            scrub_progress: describe_scrub(cycle, stored, rhythm, self.ctx.now_ms()),
             next_verification: match &verification_due {
                 Some(due) => format!("the next is due at {due}"),
                 None => "none is scheduled".to_owned(),
@@ -280,16 +271,26 @@ pub(crate) fn damage_kind_text(kind: DamageKind) -> &'static str {
     }
 }
 
+/// When the last of the wanted checks ended.
+pub(crate) fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
+    let all = known.checks.values().filter(|check| wanted(check));
+    all.filter_map(|check| check.standing.ended_ms).max()
+}
+
+/// When the last successful restore verification ended.
+pub(crate) fn last_verification_ms(known: &state::Integrity) -> Option<i64> {
+    last_ended_ms(known, |check| {
+        let verification = check.standing.verification.as_ref();
+        verification.is_some_and(|verification| verification.agree)
+    })
+}
+
 /// The summary of integrity in the status of a replica set.
 pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -> IntegrityStatus {
     let Some(known) = state.integrity_of(set) else {
         return IntegrityStatus::default();
     };
-    let ended = |wanted: &dyn Fn(&state::Check) -> bool| {
-        let all = known.checks.values().filter(|check| wanted(check));
-        all.filter_map(|check| check.standing.ended_ms).max()
-    };
-    let last_sound = ended(&|check: &state::Check| {
+    let last_sound = last_ended_ms(known, |check| {
         // These two read other things than what is stored, or not all of it.
         let is_verification = matches!(
             check.kind,
@@ -300,13 +301,7 @@ pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -
             && check.snapshot.is_none()
             && !is_verification
     });
-    let last_verification = ended(&|check: &state::Check| {
-        check
-            .standing
-            .verification
-            .as_ref()
-            .is_some_and(|verification| verification.agree)
-    });
+    let last_verification = last_verification_ms(known);
     let snapshots: std::collections::BTreeSet<_> = known
         .damage
         .values()

@@ -55,13 +55,10 @@ impl Deployments {
     pub(crate) fn checked_uri(&self, uri: &str) -> Result<String, Refusal> {
         let uri = uri.trim();
         if !(uri.starts_with("mongodb://") || uri.starts_with("mongodb+srv://")) {
-            let message = "the URI must begin with mongodb:// or mongodb+srv://";
-            return Err(Refusal::new(RefusalKind::Invalid, message));
+            return Err(Refusal::invalid("the URI must begin with mongodb:// or mongodb+srv://"));
         }
-        headwater_mongo::check(uri).map_err(|fault| {
-            let message = format!("the connection string cannot be used: {fault}");
-            Refusal::new(RefusalKind::Invalid, message)
-        })?;
+        headwater_mongo::check(uri)
+            .map_err(|fault| Refusal::invalid(format!("the connection string cannot be used: {fault}")))?;
         source_guard::check_uri(uri, &self.ctx.tuning.backing_sets)?;
         Ok(uri.to_owned())
     }

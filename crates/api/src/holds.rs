@@ -101,11 +101,7 @@ impl Holds {
     /// The position of an instant that can be restored, and whether it only stands for the present or a later instant.
     async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), Refusal> {
         let timeline = self.status.timeline(name).await?;
-        let latest = timeline
-            .ranges
-            .iter()
-            .map(|range| range.range.to)
-            .max_by_key(|at| (at.t, at.i));
+        let latest = timeline.ranges.iter().map(|range| range.range.to).max();
         let latest = latest.ok_or_else(|| {
             let message = format!("nothing of {name} can be restored yet, so there is nothing to hold");
             Refusal::new(RefusalKind::NotRestorable, message)
@@ -122,11 +118,10 @@ impl Holds {
                 snapshot.at.ok_or_else(|| not_found("complete snapshot", id))?
             }
         };
-        let key = |at: Position| (at.t, at.i);
-        let is_after_begin = timeline.ranges.iter().any(|range| key(range.range.from) <= key(wanted));
+        let is_after_begin = timeline.ranges.iter().any(|range| range.range.from <= wanted);
         // An instant after the newest entry means that entry, since the source may write nothing more.
         match is_after_begin {
-            true if key(wanted) > key(latest) || *at == At::Latest => Ok((latest.into(), true)),
+            true if wanted > latest || *at == At::Latest => Ok((latest.into(), true)),
             true => Ok((wanted.into(), false)),
             false => {
                 let message = format!(

@@ -16,6 +16,7 @@ use headwater_model::{BackupState, ReplicaSetId};
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 
+use crate::checks::{last_ended_ms, last_verification_ms};
 use crate::status::StatusViews;
 
 /// The metrics that are computed for one scrape, by name.
@@ -99,7 +100,7 @@ impl MetricsPage {
                         "headwater_deployment_state",
                         "1 for the state that a deployment is in, 0 for the others; reported by the leader.",
                         &[("deployment", name.as_str()), ("state", known.name())],
-                        f64::from(u8::from(known == shown)),
+                        f64::from(known == shown),
                     );
                 }
             }
@@ -212,13 +213,13 @@ impl MetricsPage {
             "headwater_raft_is_leader",
             "1 on the node that leads.",
             &[],
-            f64::from(u8::from(control.is_leader())),
+            f64::from(control.is_leader()),
         );
         page.gauge(
             "headwater_raft_has_leader",
             "1 where a leader is known.",
             &[],
-            f64::from(u8::from(control.leader().is_some())),
+            f64::from(control.leader().is_some()),
         );
         page.gauge("headwater_raft_term", "Raft's term here.", &[], raft.term as f64);
         page.counter(
@@ -252,13 +253,13 @@ impl MetricsPage {
             gauge(
                 name,
                 "1 if the initial sync is complete, 0 while it runs.",
-                f64::from(u8::from(status.phase == headwater_model::Phase::Complete)),
+                f64::from(status.phase == headwater_model::Phase::Complete),
             );
         }
         gauge(
             "headwater_problem",
             "1 while the backup is blocked.",
-            f64::from(u8::from(status.problem.is_some())),
+            f64::from(status.problem.is_some()),
         );
         let seconds = [
             (
@@ -366,20 +367,13 @@ impl MetricsPage {
             glance.damaged_snapshots.len() as f64,
         );
         let known = state.integrity_of(set);
-        let newest = |wanted: &dyn Fn(&Check) -> bool| {
-            let all = known
-                .into_iter()
-                .flat_map(|known| known.checks.values())
-                .filter(|check| wanted(check));
-            all.filter_map(|check| check.standing.ended_ms).max()
-        };
-        let sound = newest(&|c: &Check| {
+        let is_sound = |c: &Check| {
             c.standing.state == CheckState::Finished
                 && c.standing.faults == 0
                 && c.standing.verification.is_none()
                 && c.standing.comparison.is_none()
-        });
-        if let Some(ms) = sound {
+        };
+        if let Some(ms) = known.and_then(|known| last_ended_ms(known, is_sound)) {
             for name in [
                 "headwater_last_successful_check_timestamp_seconds",
                 "headwater_last_sound_check_timestamp_seconds",
@@ -387,13 +381,7 @@ impl MetricsPage {
                 gauge(name, "When the last check without a fault ended.", ms as f64 / 1000.0);
             }
         }
-        let verification = newest(&|c: &Check| {
-            c.standing
-                .verification
-                .as_ref()
-                .is_some_and(|verification| verification.agree)
-        });
-        if let Some(ms) = verification {
+        if let Some(ms) = known.and_then(last_verification_ms) {
             gauge(
                 "headwater_last_proof_timestamp_seconds",
                 "When the last successful restore verification ended.",

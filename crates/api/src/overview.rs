@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::times::rfc3339;
-use headwater_model::{BackupState, Ts};
+use headwater_model::BackupState;
 use headwater_protocol::admin::{DeploymentStatus, Range, ReplicaSetStatus, Status, StorageView};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::integrity::AlertView;
@@ -80,12 +80,8 @@ fn summary(deployment: &DeploymentStatus, parts: Parts<'_>, next_snapshot_ms: Op
 
 fn overlap(a: Option<Range>, b: Option<Range>) -> Option<Range> {
     let (a, b) = (a?, b?);
-    let from = Ts::from(a.from).max(b.from.into());
-    let to = Ts::from(a.to).min(b.to.into());
-    (from <= to).then(|| Range {
-        from: from.into(),
-        to: to.into(),
-    })
+    let (from, to) = (a.from.max(b.from), a.to.min(b.to));
+    (from <= to).then_some(Range { from, to })
 }
 
 fn sum(a: StorageView, b: StorageView) -> StorageView {

@@ -67,7 +67,7 @@ impl Restores {
                 (planned.outline, planned.view)
             }
             None => {
-                let set = self.set_for_restore(name, request).await?;
+                let set = self.member_to_read(name, request.replica_set.as_deref()).await?;
                 let planned = restores::replan_if_overtaken(async || restores::plan(&set, request).await).await?;
                 (planned.outline, planned.view)
             }
@@ -142,7 +142,7 @@ impl Restores {
         if let Some(members) = self.members_for_restore(name, &order.request).await? {
             return within(restores::create_whole(&members, order, &|at| present.behind(at))).await;
         }
-        let set = self.set_for_restore(name, &order.request).await?;
+        let set = self.member_to_read(name, order.request.replica_set.as_deref()).await?;
         within(restores::create(&set, order, &|at| present.behind(at))).await
     }
 
@@ -229,14 +229,6 @@ impl Restores {
         names.members(opened)
     }
 
-    pub(crate) async fn set_for_restore(
-        &self,
-        name: &DeploymentName,
-        request: &RestoreRequest,
-    ) -> Result<Arc<ReplicaSetContext>, Refusal> {
-        self.member_to_read(name, request.replica_set.as_deref()).await
-    }
-
     /// The named replica set of a deployment, or its only one.
     pub(super) async fn member_to_read(
         &self,
@@ -245,10 +237,7 @@ impl Restores {
     ) -> Result<Arc<ReplicaSetContext>, Refusal> {
         let id = match member {
             None => self.ctx.only_set(name)?,
-            Some(set) => {
-                let id = ReplicaSetId::new(name.clone(), set);
-                id.map_err(Refusal::invalid)?
-            }
+            Some(set) => ReplicaSetId::new(name.clone(), set).map_err(Refusal::invalid)?,
         };
         self.ownership.to_read(&id).await
     }

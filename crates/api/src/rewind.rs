@@ -105,7 +105,7 @@ impl Past {
                 view.written, view.skipped, view.refused
             )
         };
-        let mut running = self.begin_run(author, (name, "rewind"), run, view, summary).await?;
+        let mut running = author.begin_run((name, "rewind"), run, view, summary).await?;
         rewind::write(&writes, &mut session, &mut running.view, out).await?;
         let has_failed = running.view.refused > 0;
         running.finish(has_failed).await;

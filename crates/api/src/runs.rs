@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use headwater_host::Host;
 use headwater_model::{DeploymentName, limits};
 use headwater_protocol::agent::Refusal;
 use headwater_restore::past::runs::Run;
@@ -30,42 +29,32 @@ pub(crate) struct Running<V> {
     ticket: AuditTicket,
     outcome: Arc<OnceLock<String>>,
     access: Arc<Access>,
-    host: Host,
 }
 
-impl Past {
+impl Author {
     /// Records a run. If this fails, it must not write.
     pub(crate) async fn begin_run<V>(
-        &self,
-        Author {
-            access,
-            caller,
-            outcome,
-        }: Author,
+        self,
         (name, what): (&DeploymentName, &str),
         run: Run,
         view: V,
         summary: fn(&V) -> String,
     ) -> Result<Running<V>, Refusal> {
-        let ticket = access
-            .begin_audit(
-                &caller,
-                &format!("{what} run {}", run.id),
-                &run.path(),
-                Some(name.clone()),
-            )
-            .await?;
+        let (what, path) = (format!("{what} run {}", run.id), run.path());
+        let begun = self.access.begin_audit(&self.caller, &what, &path, Some(name.clone()));
+        let ticket = begun.await?;
         Ok(Running {
             view,
             is_finished: false,
             summary,
             ticket,
-            outcome,
-            access,
-            host: self.ctx.host.clone(),
+            outcome: self.outcome,
+            access: self.access,
         })
     }
+}
 
+impl Past {
     /// The recorded runs of a deployment, each with whether it may still be writing.
     pub(crate) fn runs(&self, name: &DeploymentName) -> Vec<(Run, bool)> {
         let (state, now) = (self.ctx.control.state(), self.ctx.now_ms());
@@ -104,7 +93,9 @@ impl<V> Drop for Running<V> {
     fn drop(&mut self) {
         if !self.is_finished {
             let (access, ticket, outcome) = (self.access.clone(), self.ticket, self.outcome("stopped"));
-            self.host.spawn(async move { access.end_audit(ticket, outcome).await });
+            self.access
+                .host()
+                .spawn(async move { access.end_audit(ticket, outcome).await });
         }
     }
 }

@@ -15,13 +15,14 @@ use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::admin::{
-    DeploymentState, DeploymentView, EncryptionView, Position, Range, SnapshotView, Timeline, TimelineRange,
+    DeploymentState, DeploymentView, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::redact;
 use headwater_restore::plan::{Base, ContiguousRange, Restorable};
 
 use crate::checkpoints;
+use crate::keys::encryption_view;
 use crate::router::Router;
 use crate::schedule::{explain, tier_text};
 
@@ -58,10 +59,7 @@ impl StatusViews {
             },
             snapshot_interval_seconds: deployment.schedule.timetable.interval_s,
             stop_balancer: deployment.balancer.stop,
-            encryption: deployment.key.as_ref().map(|wrapped| EncryptionView {
-                data_key: wrapped.key,
-                master_key: wrapped.master.clone(),
-            }),
+            encryption: deployment.key.as_ref().map(encryption_view),
             backup: Some(health),
             replica_sets,
             filter: deployment.filter.clone().unwrap_or_default(),

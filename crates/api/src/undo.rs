@@ -113,7 +113,7 @@ impl Past {
             run: Some(id.to_string()),
             ..plan.view.clone()
         };
-        let mut running = self.begin_run(author, (name, "undo"), run, view, summary).await?;
+        let mut running = author.begin_run((name, "undo"), run, view, summary).await?;
         let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
