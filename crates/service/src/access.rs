@@ -14,7 +14,7 @@ use headwater_protocol::agent::{Refusal, RefusalKind};
 use crate::connections::{self, Owner};
 use crate::error::ApiError;
 use crate::permissions::Permission;
-use crate::{audit, secrets};
+use crate::{audit, secrets, wired};
 
 /// The longest key that is hashed; keys that this service makes have 76 bytes.
 const KEY_MAX_BYTES: usize = 512;
@@ -67,7 +67,7 @@ impl Authorized {
 pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> Result<Authorized, ApiError> {
     let header = http.headers().get(header::AUTHORIZATION);
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
-    let api = http.app_data::<web::Data<Api>>().ok_or_else(ApiError::not_wired)?;
+    let api = wired::<Api>(&http)?;
     let caller = api.access.bearer(key);
     // A daemon that cannot become ready still offers the way back.
     if !(needs_no_majority(right, action) && caller.is_some() && api.cluster.lacks_majority()) {

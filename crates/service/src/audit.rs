@@ -33,6 +33,14 @@ impl Authorized {
     pub(crate) fn add_to_audit(&self, details: Details) {
         self.http.extensions_mut().insert(details);
     }
+
+    /// Adds only what the action is about.
+    pub(crate) fn audit_about(&self, about: String) {
+        self.add_to_audit(Details {
+            about: Some(about),
+            ..Details::default()
+        });
+    }
 }
 
 /// An entry that has no outcome yet.

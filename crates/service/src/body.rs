@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
-use crate::secrets;
+use crate::{secrets, wired};
 
 /// The largest JSON body.
 const JSON_MAX_BYTES: usize = limits::MIB;
@@ -78,9 +78,7 @@ pub(crate) struct FrameBody {
 pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<FrameBody, ApiError> {
     let declared = declared(req);
     within(declared, limits::FRAME_MAX_BYTES)?;
-    let places = req
-        .app_data::<web::Data<FrameBudget>>()
-        .ok_or_else(ApiError::not_wired)?;
+    let places = wired::<FrameBudget>(req)?;
     let memory = if req.path().ends_with("/oplog") {
         &places.oplog_bytes
     } else {

@@ -27,7 +27,7 @@ impl ApiError {
 
     pub(crate) fn no_such_place(path: &str) -> Self {
         let message = format!("there is no endpoint {path}; see the API reference");
-        ApiError::new(StatusCode::NOT_FOUND, RefusalKind::NotFound, message)
+        Refusal::new(RefusalKind::NotFound, message).into()
     }
 
     pub(crate) fn method(asked: &Method, methods: &[Method]) -> Self {
@@ -41,12 +41,12 @@ impl ApiError {
 
     pub(crate) fn no_key() -> Self {
         let message = "an API key is required; send it as Authorization: Bearer KEY";
-        ApiError::new(StatusCode::UNAUTHORIZED, RefusalKind::Unauthorized, message)
+        Refusal::new(RefusalKind::Unauthorized, message).into()
     }
 
     pub(crate) fn unknown_key() -> Self {
         let message = "this API key is unknown or revoked; use a key that this cluster issued";
-        ApiError::new(StatusCode::UNAUTHORIZED, RefusalKind::Unauthorized, message)
+        Refusal::new(RefusalKind::Unauthorized, message).into()
     }
 
     pub(crate) fn other_role(role: KeyRole, lacks: &str) -> Self {
@@ -70,29 +70,21 @@ impl ApiError {
     }
 
     pub(crate) fn unreadable_body(error: &dyn fmt::Display) -> Self {
-        ApiError::new(
-            StatusCode::BAD_REQUEST,
-            RefusalKind::Invalid,
-            format!("the body could not be read: {error}"),
-        )
+        Refusal::invalid(format!("the body could not be read: {error}")).into()
     }
 
     pub(crate) fn malformed(error: &dyn fmt::Display) -> Self {
         let message = format!("the body is not valid JSON for this endpoint: {error}");
-        ApiError::new(StatusCode::BAD_REQUEST, RefusalKind::Invalid, message)
+        Refusal::new(RefusalKind::Invalid, message).into()
     }
 
     pub(crate) fn not_wired() -> Self {
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            RefusalKind::Unavailable,
-            "this node is still starting",
-        )
+        Refusal::new(RefusalKind::Unavailable, "this node is still starting").into()
     }
 
     pub(crate) fn panicked() -> Self {
         let message = "this request hit a bug in Headwater; nothing was acknowledged, and the log has the details";
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, RefusalKind::Internal, message)
+        Refusal::new(RefusalKind::Internal, message).into()
     }
 }
 

@@ -12,7 +12,7 @@ use headwater_protocol::internal::{self, ClusterKey, Envelope};
 use crate::body_budget::BodyBudget;
 use crate::connections::{self, Owner};
 use crate::error::ApiError;
-use crate::{body, resource};
+use crate::{body, resource, wired};
 
 /// What the endpoint for other daemons needs.
 #[derive(Clone)]
@@ -32,12 +32,8 @@ pub(crate) fn routes(cfg: &mut web::ServiceConfig) {
 }
 
 async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, ApiError> {
-    let door = req
-        .app_data::<web::Data<PeerEndpoint>>()
-        .ok_or_else(ApiError::not_wired)?;
-    let callers = req
-        .app_data::<web::Data<BodyBudget>>()
-        .ok_or_else(ApiError::not_wired)?;
+    let door = wired::<PeerEndpoint>(&req)?;
+    let callers = wired::<BodyBudget>(&req)?;
     let (envelope, seal) = envelope(&req).ok_or_else(ApiError::no_key)?;
     door.check_recipient(&envelope)?;
     let call = body::call(&req, payload, envelope.kind, callers).await?;

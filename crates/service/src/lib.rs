@@ -112,11 +112,9 @@ async fn no_such_place(req: HttpRequest) -> Result<String, ApiError> {
     Err(ApiError::no_such_place(req.path()))
 }
 
-/// The services that answer this request.
-fn services(req: &HttpRequest) -> Result<&Api, ApiError> {
-    req.app_data::<web::Data<Api>>()
-        .map(|data| data.get_ref())
-        .ok_or_else(ApiError::not_wired)
+/// A part of the state that [`wiring`] adds, such as the services that answer this request.
+fn wired<T: 'static>(req: &HttpRequest) -> Result<&web::Data<T>, ApiError> {
+    req.app_data::<web::Data<T>>().ok_or_else(ApiError::not_wired)
 }
 
 #[cfg(test)]

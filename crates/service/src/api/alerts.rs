@@ -5,7 +5,6 @@ use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
 use headwater_protocol::lists::{Overview, Page};
 
 use crate::access::Authorized;
-use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, Query, get, post};
 use crate::error::ApiError;
 use crate::permissions::Permission::{Operate, View};
@@ -28,10 +27,7 @@ async fn alerts(request: Authorized) -> Answer<Vec<AlertView>> {
 }
 
 async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertView> {
-    request.add_to_audit(Details {
-        about: Some(format!("alert {}", alert.id)),
-        ..Details::default()
-    });
+    request.audit_about(format!("alert {}", alert.id));
     let known = request
         .api
         .alerts

@@ -64,10 +64,7 @@ async fn change_source(request: Authorized, change: ChangeSource) -> Answer<Sour
 }
 
 async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<DeploymentView> {
-    request.add_to_audit(Details {
-        about: Some(filter.to_string()),
-        ..Details::default()
-    });
+    request.audit_about(filter.to_string());
     Ok(request
         .api
         .deployments

@@ -5,7 +5,6 @@ use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, K
 use headwater_protocol::agent::Accepted;
 
 use crate::access::Authorized;
-use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, delete, get, post};
 use crate::permissions::Permission::{Administer, Operate, Restore, View};
 
@@ -37,10 +36,7 @@ async fn list(request: Authorized) -> Answer<Vec<KeyView>> {
 }
 
 async fn create(request: Authorized, key: CreateKey) -> Answer<CreatedKey> {
-    request.add_to_audit(Details {
-        about: Some(format!("key {}, {}", key.name, key.role)),
-        ..Details::default()
-    });
+    request.audit_about(format!("key {}, {}", key.name, key.role));
     Ok(request.api.access.create_key(key).await?)
 }
 

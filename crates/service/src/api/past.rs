@@ -54,10 +54,7 @@ fn or_all(namespaces: &str) -> &str {
 }
 
 fn audit_read(request: &Authorized, namespaces: &str) {
-    request.add_to_audit(Details {
-        about: Some(format!("read {}", or_all(namespaces))),
-        ..Details::default()
-    });
+    request.audit_about(format!("read {}", or_all(namespaces)));
 }
 
 async fn query(request: Authorized, body: QueryRequest) -> Answer<Lines> {

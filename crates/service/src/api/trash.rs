@@ -1,6 +1,5 @@
 //! The trash, in which deletions wait.
 
-use actix_web::web;
 use headwater_protocol::admin::Rewrapped;
 use headwater_protocol::trash::{TrashEntryView, TrashPurge, TrashRestore, TrashView};
 
@@ -10,6 +9,7 @@ use crate::endpoint::{Answer, Endpoint, get, post};
 use crate::error::ApiError;
 use crate::internal::PeerEndpoint;
 use crate::permissions::Permission::{Administer, Operate, View};
+use crate::wired;
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -51,10 +51,7 @@ async fn restore(request: Authorized, wanted: TrashRestore) -> Answer<TrashEntry
 
 async fn purge(request: Authorized, wanted: TrashPurge) -> Answer<TrashEntryView> {
     let entry = entry(&request)?;
-    let peers = request
-        .http
-        .app_data::<web::Data<PeerEndpoint>>()
-        .ok_or_else(ApiError::not_wired)?;
+    let peers = wired::<PeerEndpoint>(&request.http)?;
     request.api.trash.purge(entry.id, &peers.key, &wanted.seal).await?;
     Ok(entry)
 }

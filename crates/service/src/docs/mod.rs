@@ -4,7 +4,6 @@
 mod openapi;
 mod types;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use headwater_model::KeyRole;
@@ -41,15 +40,9 @@ fn require_section(name: &str, section: &str, wanted: &str) {
 }
 
 /// Sorts the fields of all objects. Whether `serde_json` keeps their order depends on the packages that are built together.
-fn sorted(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let fields: BTreeMap<String, Value> = fields.into_iter().map(|(name, of)| (name, sorted(of))).collect();
-            Value::Object(fields.into_iter().collect())
-        }
-        Value::Array(items) => items.into_iter().map(sorted).collect(),
-        other => other,
-    }
+fn sorted(mut value: Value) -> Value {
+    value.sort_all_objects();
+    value
 }
 
 fn request(endpoint: &Endpoint) -> String {
