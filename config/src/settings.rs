@@ -221,18 +221,12 @@ impl Settings {
                 DEFAULT_SNAPSHOT_INTERVAL_SECONDS,
                 |text| Ok(time_between(text, "1m", "52w")? / 1000),
             )?,
-            memtable_budget_bytes: lookup.get(keys::HEAD_MEMTABLE_BUDGET, limits::MEMTABLE_BUDGET_BYTES, |text| {
-                size_between(text, MIB, 64 << 30)
-            })?,
-            block_cache_bytes: lookup.get(keys::HEAD_BLOCK_CACHE, limits::BLOCK_CACHE_BYTES, |text| {
-                size_between(text, MIB, 64 << 30)
-            })?,
+            memtable_budget_bytes: lookup.get(keys::HEAD_MEMTABLE_BUDGET, limits::MEMTABLE_BUDGET_BYTES, size)?,
+            block_cache_bytes: lookup.get(keys::HEAD_BLOCK_CACHE, limits::BLOCK_CACHE_BYTES, size)?,
             scrub_cycle_days: lookup.get(keys::CHECKS_FULL_SCAN_INTERVAL, 7, |text| {
                 Ok(time_between(text, "0s", "52w")?.div_ceil(86_400_000))
             })?,
-            check_bytes_per_second: lookup.get(keys::CHECKS_READ_RATE, 64 << 20, |text| {
-                Ok(size_between(text, MIB, 64 << 30)? as u64)
-            })?,
+            check_bytes_per_second: lookup.get(keys::CHECKS_READ_RATE, 64 << 20, |text| Ok(size(text)? as u64))?,
             verification_interval_seconds: seconds(&lookup, keys::CHECKS_RESTORE_TEST_INTERVAL, 86_400, "0s")?,
             comparison_interval_seconds: seconds(&lookup, keys::CHECKS_SOURCE_INTERVAL, 86_400, "0s")?,
             channels: channels::channels(&lookup)?,
@@ -261,7 +255,7 @@ pub fn text_of(sources: &Sources<'_>, key: Key) -> Result<String, SettingsError>
 fn read_rate(lookup: &Lookup<'_>) -> Result<Option<u64>, SettingsError> {
     lookup.get(keys::AGENT_READ_RATE, None, |text| match bytes(text) {
         Ok(0) => Ok(None),
-        _ => Ok(Some(size_between(text, MIB, 64 << 30)? as u64)),
+        _ => Ok(Some(size(text)? as u64)),
     })
 }
 
@@ -429,7 +423,8 @@ fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsE
     )
 }
 
-fn size_between(text: &str, least: usize, most: usize) -> Result<usize, String> {
+fn size(text: &str) -> Result<usize, String> {
+    let (least, most) = (MIB, 64_usize << 30);
     let value = bytes(text).map_err(|e| e.to_string())?;
     let fits = usize::try_from(value).ok().filter(|v| (least..=most).contains(v));
     fits.ok_or_else(|| format!("{text} is outside {} to {} KiB", least >> 10, most >> 10))
@@ -443,22 +438,18 @@ mod tests {
         None
     }
 
+    fn sources<'a>(env: &'a dyn Fn(&str) -> Option<String>, file: Option<(&'a str, &'a str)>) -> Sources<'a> {
+        let flags = vec![];
+        Sources { flags, env, file }
+    }
+
     fn from_file(text: &str) -> Result<Settings, SettingsError> {
-        Settings::resolve(&Sources {
-            flags: vec![],
-            env: &none,
-            file: Some(("headwater.yaml", text)),
-        })
+        Settings::resolve(&sources(&none, Some(("headwater.yaml", text))))
     }
 
     #[test]
     fn the_example_file_shows_every_key_at_its_default() {
-        let defaults = Settings::resolve(&Sources {
-            flags: vec![],
-            env: &none,
-            file: None,
-        })
-        .unwrap();
+        let defaults = Settings::resolve(&sources(&none, None)).unwrap();
         assert_eq!(from_file(EXAMPLE).unwrap(), defaults);
         let shown = file::parse("example", EXAMPLE).unwrap();
         for key in keys::KEYS {
@@ -489,30 +480,9 @@ mod tests {
             }),
             1
         );
-        assert_eq!(
-            port(Sources {
-                flags: vec![],
-                env: &env,
-                file
-            }),
-            2
-        );
-        assert_eq!(
-            port(Sources {
-                flags: vec![],
-                env: &none,
-                file
-            }),
-            3
-        );
-        assert_eq!(
-            port(Sources {
-                flags: vec![],
-                env: &none,
-                file: None
-            }),
-            7480
-        );
+        assert_eq!(port(sources(&env, file)), 2);
+        assert_eq!(port(sources(&none, file)), 3);
+        assert_eq!(port(sources(&none, None)), 7480);
     }
 
     #[test]
@@ -587,11 +557,7 @@ mod tests {
     fn an_agent_reads_its_own_setting_whatever_the_others_are() {
         let rate = |written: &str| {
             let text = format!("agent:\n  readRate: {written}\nhead:\n  blockCache: 1KiB\n");
-            agent_read_rate(&Sources {
-                flags: vec![],
-                env: &none,
-                file: Some(("f", text.as_str())),
-            })
+            agent_read_rate(&sources(&none, Some(("f", text.as_str()))))
         };
         assert_eq!(rate("50MB"), Ok(Some(50_000_000)));
         assert_eq!(rate("8 MiB"), Ok(Some(8 << 20)));
@@ -605,8 +571,7 @@ mod tests {
         let listen = |written: &'static str| {
             let env = move |name: &str| (name == "HEADWATER_NET_LISTEN").then(|| written.to_owned());
             let file = Some(("f", "net:\n  listen: 127.0.0.1:3\n"));
-            let flags = vec![];
-            let settings = Settings::resolve(&Sources { flags, env: &env, file });
+            let settings = Settings::resolve(&sources(&env, file));
             settings.unwrap().listen.port()
         };
         assert_eq!(listen("\"127.0.0.1:2\"\r"), 2);
@@ -634,13 +599,7 @@ mod tests {
                     .map(|(_, v)| (*v).to_owned())
             };
             let file = Some(("f", text));
-            Settings::resolve(&Sources {
-                flags: vec![],
-                env: &env,
-                file,
-            })
-            .unwrap()
-            .scrub_cycle_days
+            Settings::resolve(&sources(&env, file)).unwrap().scrub_cycle_days
         };
         let former = ("HEADWATER_CHECKS_PASS", "5d");
         assert_eq!(days(&[former]), 5);
@@ -659,13 +618,7 @@ mod tests {
     #[test]
     fn a_fault_in_the_environment_names_the_variable() {
         let env = |name: &str| (name == "HEADWATER_HEAD_BLOCK_CACHE").then(|| "1h".to_owned());
-        let error = Settings::resolve(&Sources {
-            flags: vec![],
-            env: &env,
-            file: None,
-        })
-        .unwrap_err()
-        .to_string();
+        let error = Settings::resolve(&sources(&env, None)).unwrap_err().to_string();
         assert!(
             error.starts_with("HEADWATER_HEAD_BLOCK_CACHE: head.blockCache"),
             "{error}"

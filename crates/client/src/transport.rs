@@ -9,7 +9,7 @@ use futures::future::{AbortHandle, BoxFuture};
 use headwater_cluster::{Addresses, Network};
 use headwater_host::{Host, Transport, TransportError};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use reqwest::StatusCode;
 
 use crate::ca_certificates;
@@ -74,10 +74,6 @@ impl Network for HttpTransport {
 }
 
 impl Inner {
-    fn refusing(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.refusing.lock()
-    }
-
     async fn call(&self, peer: u64, kind: u8, body: Vec<u8>) -> Result<Vec<u8>, TransportError> {
         let address = self.addresses.of(peer).ok_or(TransportError::UnknownPeer(peer))?;
         let failed = |reason: String| TransportError::Unreachable { peer, reason };
@@ -99,11 +95,11 @@ impl Inner {
         let answer = sent.bytes().await.map_err(|error| failed(innermost(&error)))?;
         match seal {
             Some(seal) if status.is_success() && self.key.is_answer(&nonce, &answer, &seal) => {
-                self.refusing().remove(&address);
+                self.refusing.lock().remove(&address);
                 Ok(answer.into())
             }
             _ if status == StatusCode::UNAUTHORIZED => {
-                if self.refusing().insert(address.clone()) {
+                if self.refusing.lock().insert(address.clone()) {
                     tracing::error!("the node at {address} {KEY_REFUSED}");
                 }
                 Err(failed(format!("at {address} it {KEY_REFUSED}")))
@@ -182,7 +178,7 @@ mod tests {
         let (answer, ()) = tokio::join!(transport.call(2, 1, b"hello".to_vec()), refuse);
         let error = answer.unwrap_err().to_string();
         assert!(error.contains(&address) && error.contains("--cluster-key"), "{error}");
-        assert_eq!(*transport.0.refusing(), BTreeSet::from([address]));
+        assert_eq!(*transport.0.refusing.lock(), BTreeSet::from([address]));
     }
 
     #[tokio::test]

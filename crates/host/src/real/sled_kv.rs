@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use headwater_model::limits;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::write_checksum::{self, Flushed, WriteChecksum};
 use crate::kv::{self, Pair};
@@ -157,10 +157,6 @@ fn damaged(path: &Path, reason: &str) -> KvError {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 /// Opens the database, and waits while it is still locked: its former user releases the lock only when the last of its
 /// threads has dropped it, which may be a moment after it was closed.
 #[allow(
@@ -248,7 +244,7 @@ impl Kv for SledKv {
 
     fn write(&self, batch: Vec<Op>) -> Result<(), KvError> {
         kv::check(&batch)?;
-        let mut written = lock(&self.written);
+        let mut written = self.written.lock();
         let mut next = *written;
         next.batches += 1;
         let mut values: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
@@ -282,7 +278,7 @@ impl Kv for SledKv {
     fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
         let kv = self.clone();
         let blocking = self.blocking.clone();
-        let wanted = lock(&self.written).batches;
+        let wanted = self.written.lock().batches;
         async move { blocking::run(blocking.as_ref(), move || kv.flush_up_to(wanted)).await }.boxed()
     }
 }
@@ -291,11 +287,11 @@ impl SledKv {
     fn flush_up_to(&self, wanted: u64) -> Result<(), KvError> {
         // One flush at a time, so that the number in the file never decreases. The flush before often covers a caller
         // that waited here.
-        let mut flushed = lock(&self.flushed);
+        let mut flushed = self.flushed.lock();
         if flushed.batches() >= wanted {
             return Ok(());
         }
-        let batches = lock(&self.written).batches;
+        let batches = self.written.lock().batches;
         self.tree.flush().map_err(|error| failed("flush", error))?;
         release_garbage();
         self.file.sync_data().map_err(|error| failed("flush", error))?;
