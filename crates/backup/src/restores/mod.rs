@@ -47,6 +47,7 @@ use headwater_protocol::admin::{At, Behind, Destination, RestoreOrder, RestoreRe
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::plan::Plan;
 
+use crate::base::error::not_found;
 use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
 use inventory::image_ref;
@@ -103,7 +104,7 @@ fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<R
 /// Resumes a failed restore where it stopped. Its instant is planned again, because the images that it began with may be gone.
 pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Members>) -> Result<(), Refusal> {
     let restore = set.ctx.control.state().restores.get(&id).cloned();
-    let restore = restore.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("there is no restore {id}")))?;
+    let restore = restore.ok_or_else(|| not_found("restore", id))?;
     let request = stored_request(id, &restore)?.request;
     if request.to.is_streamed() {
         let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
@@ -112,7 +113,7 @@ pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Memb
     replan_if_overtaken(async || {
         let uses = match members {
             Some(members) => uses(&whole::plan(members, &request).await?.plans)?,
-            None => uses_of(set, &plan(set, &request).await?.plan)?,
+            None => uses(&[(set.clone(), plan(set, &request).await?.plan)])?,
         };
         submit(&set.ctx.control, Command::ResumeRestore { id, uses })
             .await
@@ -125,28 +126,21 @@ pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Memb
 fn uses(plans: &[(Arc<ReplicaSetContext>, Plan)]) -> Result<BTreeMap<ReplicaSetId, PinnedImage>, Refusal> {
     let mut uses = BTreeMap::new();
     for (set, plan) in plans {
-        uses.extend(uses_of(set, plan)?);
+        let image = image_ref(set, &plan.base)?;
+        let until = oplog_until(plan, &image);
+        uses.insert(set.id.clone(), PinnedImage { image, until });
     }
     Ok(uses)
-}
-
-fn uses_of(set: &ReplicaSetContext, plan: &Plan) -> Result<BTreeMap<ReplicaSetId, PinnedImage>, Refusal> {
-    let image = image_ref(set, &plan.base)?;
-    let until = oplog_until(plan, Some(&image));
-    Ok(BTreeMap::from([(set.id.clone(), PinnedImage { image, until })]))
 }
 
 /// Puts a restore of one replica set into the control state, with its instant fixed. An order that is repeated with the
 /// same token returns the same restore.
 pub async fn create(
     set: &Arc<ReplicaSetContext>,
-    order: RestoreOrder,
+    mut order: RestoreOrder,
     behind: Staleness<'_>,
 ) -> Result<RestoreView, Refusal> {
-    let order = RestoreOrder {
-        request: for_oldest_node(set, order.request)?,
-        ..order
-    };
+    order.request = for_oldest_node(set, order.request)?;
     let token = match ordered_before(set, &order)? {
         Ok(view) => return Ok(view),
         Err(token) => token,
@@ -154,7 +148,7 @@ pub async fn create(
     replan_if_overtaken(async || {
         let mut planned = plan(set, &order.request).await?;
         planned.view.behind = behind(planned.view.at.into());
-        let uses = uses_of(set, &planned.plan)?;
+        let uses = uses(&[(set.clone(), planned.plan.clone())])?;
         let mut request = order.request.clone();
         if !matches!(request.at, At::Snapshot(_)) {
             request.at = At::Position(planned.plan.until.into());
@@ -168,13 +162,10 @@ pub async fn create(
 /// Like [`create`], for a whole sharded cluster. The restore belongs to the config servers' replica set.
 pub async fn create_whole(
     members: &Members,
-    order: RestoreOrder,
+    mut order: RestoreOrder,
     behind: Staleness<'_>,
 ) -> Result<RestoreView, Refusal> {
-    let order = RestoreOrder {
-        request: for_oldest_node(&members.config, order.request)?,
-        ..order
-    };
+    order.request = for_oldest_node(&members.config, order.request)?;
     let token = match ordered_before(&members.config, &order)? {
         Ok(view) => return Ok(view),
         Err(token) => token,
@@ -250,14 +241,11 @@ async fn store(
         uses,
     };
     let Response::RestoreCreated { id } = submit(&set.ctx.control, command).await? else {
-        return Err(Refusal::new(
-            RefusalKind::Internal,
-            "the restore was not given a number",
-        ));
+        return Err(Refusal::internal("the restore was not given a number"));
     };
     let state = set.ctx.control.state();
     let restore = state.restores.get(&id);
-    let restore = restore.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("there is no restore {id}")))?;
+    let restore = restore.ok_or_else(|| not_found("restore", id))?;
     same(id, restore, &kept.request)
 }
 

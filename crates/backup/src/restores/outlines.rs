@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use headwater_head::LostRange;
 use headwater_model::limits;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::agent::Refusal;
 use headwater_restore::materialize::Extent;
 use headwater_restore::plan::Plan;
 use headwater_restore::source::Source;
@@ -59,12 +59,7 @@ pub(super) async fn outline(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result
         outline
     });
     let ended = making.await;
-    ended.map_err(|e| {
-        Refusal::new(
-            RefusalKind::Internal,
-            format!("planning the restore was interrupted: {e}"),
-        )
-    })?
+    ended.map_err(|e| Refusal::internal(format!("planning the restore was interrupted: {e}")))?
 }
 
 /// Makes an outline; also returns whether it is small enough to be kept.

@@ -112,11 +112,8 @@ pub(super) async fn plan_kept_at(set: &ReplicaSetContext, at: &At, restore: &Res
 }
 
 /// Up to where a plan needs the oplog. A whole image needs none, and its last entry is before the time of its checkpoint.
-pub(super) fn oplog_until(plan: &Plan, image: Option<&ImageRef>) -> Ts {
-    match image {
-        Some(image) if plan.is_whole_image() => image.at.ts,
-        _ => plan.until,
-    }
+pub(super) fn oplog_until(plan: &Plan, image: &ImageRef) -> Ts {
+    if plan.is_whole_image() { image.at.ts } else { plan.until }
 }
 
 /// The slices of oplog that a plan applies, and their bytes.
@@ -129,7 +126,7 @@ pub(super) async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u6
     Ok(oplog.slices_between(plan.base.at, until))
 }
 
-pub(super) fn base_name(plan: &Plan) -> String {
+fn base_name(plan: &Plan) -> String {
     let snapshot = plan.base.snapshot.as_ref();
     snapshot.map_or_else(|| "waypoint".to_owned(), |id| id.to_string())
 }
@@ -140,33 +137,53 @@ async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: P
     let chosen = chosen(&*as_requested(outline.source.clone(), "", request, &skipped), request).await?;
     let lost = left_out([("", &outline.lost[..])], &chosen, request, &skipped)?;
     refuse_stray_database(request, &chosen)?;
-    let (oplog_slices, oplog_bytes) = oplog_of(set, &plan).await?;
-    let view = RestorePlanView {
-        replica_set: set.id.clone(),
-        incarnation: plan.incarnation(),
-        at: plan.until.into(),
-        base: base_name(&plan),
-        base_at: plan.base.at.ts.into(),
-        oplog_slices,
-        oplog_bytes,
-        namespaces: namespaces(&chosen),
+    let mut view = view(request, &[(set.clone(), plan.clone())], &chosen).await?;
+    view.lost = lost;
+    let outline = RestoreTarget { outline, chosen };
+    Ok(Planned { plan, view, outline })
+}
+
+/// What users see of the plans of one replica set, or of the members of a cluster with the config servers first.
+pub(super) async fn view(
+    request: &RestoreRequest,
+    plans: &[(Arc<ReplicaSetContext>, Plan)],
+    chosen: &Chosen,
+) -> Result<RestorePlanView, Refusal> {
+    let (mut slices, mut bytes) = (0, 0);
+    for (set, plan) in plans {
+        let (more_slices, more_bytes) = oplog_of(set, plan).await?;
+        (slices, bytes) = (slices + more_slices, bytes + more_bytes);
+    }
+    let (first, of_first) = &plans[0];
+    let mut bases: Vec<String> = plans.iter().map(|(_, plan)| base_name(plan)).collect();
+    bases.dedup();
+    let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
+    let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
+    let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
+    Ok(RestorePlanView {
+        replica_set: first.id.clone(),
+        incarnation: of_first.incarnation(),
+        at: until.into(),
+        base: bases.join(", "),
+        base_at: base_at.into(),
+        oplog_slices: slices,
+        oplog_bytes: bytes,
+        namespaces: namespaces(chosen),
         namespaces_left_out: 0,
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
         behind: None,
         left_out: chosen.left_out.clone(),
-        expiring: expiring(&chosen),
-        remarks: differed(set, &plan).into_iter().chain(chosen.remarks.clone()).collect(),
-        lost,
+        expiring: expiring(chosen),
+        remarks: warnings.chain(chosen.remarks.clone()).collect(),
+        lost: Vec::new(),
         dropped: Vec::new(),
         unreachable: None,
         unchecked: Vec::new(),
         to: shown(&request.to),
         feature_compatibility: None,
         members: Vec::new(),
-    };
-    let outline = RestoreTarget { outline, chosen };
-    Ok(Planned { plan, view, outline })
+    })
 }
 
 /// The warning for an instant that is older than a repair.
@@ -180,7 +197,7 @@ pub(super) fn differed(set: &ReplicaSetContext, plan: &Plan) -> Option<String> {
 }
 
 /// Where a restore goes, without credentials.
-pub(super) fn shown(to: &Destination) -> String {
+fn shown(to: &Destination) -> String {
     match to {
         Destination::Uri(uri) => redact::uri(uri),
         Destination::Archive => "archive".to_owned(),
@@ -253,7 +270,7 @@ mod tests {
             until: Ts(until),
             verbatim: false,
         };
-        assert_eq!(oplog_until(&plan(100), Some(&image)), Ts(90));
-        assert_eq!(oplog_until(&plan(120), Some(&image)), Ts(120));
+        assert_eq!(oplog_until(&plan(100), &image), Ts(90));
+        assert_eq!(oplog_until(&plan(120), &image), Ts(120));
     }
 }

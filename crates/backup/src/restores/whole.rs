@@ -7,13 +7,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use headwater_cluster::Restore;
-use headwater_model::Ts;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, Topology};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::expiry::expiring;
 use headwater_restore::materialize::Extent;
-use headwater_restore::naming::{Chosen, Item, Kind, UNCOPIED};
+use headwater_restore::naming::{Item, Kind, UNCOPIED};
 use headwater_restore::plan::Plan;
 use headwater_restore::rebuild::OldCluster;
 use headwater_restore::routing::catalog::Catalog;
@@ -29,7 +27,7 @@ use super::eras::cluster_time;
 use super::materialize::materialize;
 use super::members::{Members, refused};
 use super::outlines::outline;
-use super::plan::{base_name, differed, namespaces, oplog_of, plan_kept_at, shown};
+use super::plan::{namespaces, plan_kept_at, view};
 use super::request::{chosen, extent, selection};
 use super::target::{RestoreTarget, refuse_stray_database};
 use crate::base::outlines::Outline;
@@ -98,10 +96,7 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
         if let Some((name, _)) =
             all.find(|(name, one)| one.definition.is_partial && name.is_kept() && filter.includes(name))
         {
-            return Err(Refusal::new(
-                RefusalKind::NotRestorable,
-                format!("the new cluster would lack {name}: {UNCOPIED}"),
-            ));
+            return Err(refused(format!("the new cluster would lack {name}: {UNCOPIED}")));
         }
     }
     let doubts = doubts(members, &request.at, &catalog);
@@ -124,7 +119,8 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let incomplete = needed.iter().copied().find(|one| one.incomplete.is_some());
     reject_incomplete(members, &plans, incomplete).await?;
     refuse_stray_database(request, &chosen)?;
-    let mut view = view(members, request, &plans, &chosen).await?;
+    let mut view = view(request, &plans, &chosen).await?;
+    view.members = plans.iter().map(|(set, _)| set.id.clone()).collect();
     view.namespaces = share.unwrap_or(view.namespaces);
     let lost = outlines.iter().map(|(shard, outline)| (&**shard, &outline.lost[..]));
     view.lost = left_out(lost, &chosen, request, &skipped)?;
@@ -154,49 +150,6 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
         plans,
         view,
         outline,
-    })
-}
-
-async fn view(
-    members: &Members,
-    request: &RestoreRequest,
-    plans: &[(Arc<ReplicaSetContext>, Plan)],
-    chosen: &Chosen,
-) -> Result<RestorePlanView, Refusal> {
-    let (mut slices, mut bytes) = (0, 0);
-    for (set, plan) in plans {
-        let (more_slices, more_bytes) = oplog_of(set, plan).await?;
-        (slices, bytes) = (slices + more_slices, bytes + more_bytes);
-    }
-    let (_, of_config) = &plans[0];
-    let mut bases: Vec<String> = plans.iter().map(|(_, plan)| base_name(plan)).collect();
-    bases.dedup();
-    let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
-    let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
-    let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
-    Ok(RestorePlanView {
-        replica_set: members.config.id.clone(),
-        incarnation: of_config.incarnation(),
-        at: until.into(),
-        base: bases.join(", "),
-        base_at: base_at.into(),
-        oplog_slices: slices,
-        oplog_bytes: bytes,
-        namespaces: namespaces(chosen),
-        namespaces_left_out: 0,
-        bytes_left_out: 0,
-        accounts: chosen.accounts.clone(),
-        behind: None,
-        left_out: chosen.left_out.clone(),
-        expiring: expiring(chosen),
-        remarks: warnings.chain(chosen.remarks.clone()).collect(),
-        lost: Vec::new(),
-        dropped: Vec::new(),
-        unreachable: None,
-        unchecked: Vec::new(),
-        to: shown(&request.to),
-        feature_compatibility: None,
-        members: plans.iter().map(|(set, _)| set.id.clone()).collect(),
     })
 }
 

@@ -26,6 +26,7 @@ use crate::base::eras::Era;
 use crate::replica_set::ReplicaSetContext;
 use crate::restores::eras::readable_eras;
 use crate::restores::inventory::inventory;
+use crate::restores::members::refused;
 use crate::restores::plan::plan_at;
 
 /// How far back `changes` searches by default. Its cost grows with the oplog, and users look for a recent mistake.
@@ -320,10 +321,7 @@ fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, Refusal>
     let all = || window.iter().flat_map(|(_, stretches)| stretches);
     let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
     let Some((from, to)) = from.zip(to) else {
-        return Err(Refusal::new(
-            RefusalKind::NotRestorable,
-            "the backup has nothing between --since and --until",
-        ));
+        return Err(refused("the backup has nothing between --since and --until".to_owned()));
     };
     let mut lines = vec![PastLine::From(from.into()), PastLine::To(to.into())];
     for (set, stretches) in window {
