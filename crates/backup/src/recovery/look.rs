@@ -21,7 +21,7 @@ use headwater_store::{ownership, release};
 use tokio::time::Instant;
 
 use crate::catalog::format::StoredCatalog;
-use crate::replica_set::blocks::epoch_of;
+use crate::replica_set::blocks::{epoch_of, reference};
 
 /// How often to check whether the store changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -271,17 +271,9 @@ async fn fill(
 fn described(name: &str, manifest: &[u8]) -> Result<FoundImage, String> {
     let image = Image::decode(manifest).map_err(|e| e.to_string())?;
     Ok(FoundImage {
+        image: reference(name.to_owned(), &image),
         consistent_from: image.consistent_from,
         source_version: image.source_version,
-        image: ImageRef {
-            name: name.to_owned(),
-            incarnation: image.incarnation,
-            at: image.applied,
-            replay_from: image.replay_from,
-            documents: image.totals.documents,
-            collections: image.totals.collections,
-            logical_bytes: image.totals.bytes,
-        },
     })
 }
 

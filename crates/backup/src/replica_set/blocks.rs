@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_cluster::ImageRef;
+use headwater_head::Image;
 use headwater_model::{Epoch, Incarnation, Optime};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
@@ -19,6 +21,19 @@ pub fn name(at: Optime, epoch: Epoch, number: u64) -> String {
 pub fn epoch_of(name: &str) -> Option<Epoch> {
     let epoch = name.split('-').nth(1)?;
     u64::from_str_radix(epoch, 16).ok().map(Epoch)
+}
+
+/// How the control state refers to an image.
+pub(crate) fn reference(name: String, image: &Image) -> ImageRef {
+    ImageRef {
+        name,
+        incarnation: image.incarnation,
+        at: image.applied,
+        replay_from: image.replay_from,
+        documents: image.totals.documents,
+        collections: image.totals.collections,
+        logical_bytes: image.totals.bytes,
+    }
 }
 
 /// The blockstore of a replica set.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use headwater_cluster::{ImageRef, Level};
+use headwater_cluster::{Command, ImageRef, Level, ReplicaSet};
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
@@ -13,9 +13,10 @@ use headwater_model::{Incarnation, Optime, Phase, limits};
 use headwater_store::blocks::Blocks;
 use tokio::sync::OwnedMutexGuard;
 
+use crate::base::submit::submit;
 use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::blocks::{blocks, manifest, name};
+use crate::replica_set::blocks::{blocks, manifest, name, reference};
 use crate::replica_set::head_requests::WrittenImage;
 
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
@@ -235,21 +236,26 @@ impl HeadStore {
         self.set.image_started(self.incarnation, &name);
         tracing::debug!(name, "image ended");
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
-        let reference = ImageRef {
-            name,
-            incarnation: self.incarnation,
-            at: image.applied,
-            replay_from: image.replay_from,
-            documents: image.totals.documents,
-            collections: image.totals.collections,
-            logical_bytes: image.totals.bytes,
-        };
         Ok(WrittenImage {
-            image: reference,
+            image: reference(name, &image),
             // Compactions rewrite a busy collection many times, but the image keeps only the last result.
             stored_bytes: written.min(image.totals.bytes),
             unsettled,
         })
+    }
+
+    /// Writes an image, and publishes it as the recovery image.
+    pub async fn publish_recovery_image(&mut self, record: &ReplicaSet) -> Result<(), Fault> {
+        let written = self.image(record.consistent_from).await?;
+        let command = Command::PublishRecoveryImage {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            image: written.image.clone(),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        self.set.image_published(&written.image);
+        drop(written.unsettled);
+        Ok(())
     }
 
     /// Writes an image for a snapshot. It accounts for all blocks since the last one, most of which recovery images wrote.

@@ -132,15 +132,7 @@ impl SyncWork {
     /// leave a phase without its head.
     async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
         let head = self.head.as_mut().ok_or_else(no_head)?;
-        let written = head.image(record.consistent_from).await?;
-        let command = Command::PublishRecoveryImage {
-            set: self.set.id.clone(),
-            epoch: record.epoch,
-            image: written.image.clone(),
-        };
-        submit(&self.set.ctx.control, command).await?;
-        self.set.image_published(&written.image);
-        drop(written.unsettled);
+        head.publish_recovery_image(record).await?;
         self.advance(record, phase).await
     }
 
@@ -156,7 +148,7 @@ impl SyncWork {
                 }
                 return Ok(false);
             };
-            apply_slice(head, &slice, Some(until))?;
+            apply_slice(head, &slice, Some(until), None)?;
             head.flush_if_needed().await?;
             self.set.live_status.set_applied(self.incarnation, head.head.applied());
         }

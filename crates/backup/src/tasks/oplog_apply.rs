@@ -125,15 +125,7 @@ impl OplogApplyWork {
 
     async fn publish_recovery_image(&mut self) -> Result<(), Fault> {
         let (_, record) = self.set.record()?;
-        let written = self.head.image(record.consistent_from).await?;
-        let command = Command::PublishRecoveryImage {
-            set: self.set.id.clone(),
-            epoch: record.epoch,
-            image: written.image.clone(),
-        };
-        submit(&self.set.ctx.control, command).await?;
-        self.set.image_published(&written.image);
-        drop(written.unsettled);
+        self.head.publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
         (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
         Ok(())
@@ -143,7 +135,7 @@ impl OplogApplyWork {
     async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
         let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
-        let outcome = apply_watched(&mut self.head, slice, until, Some(&mut self.watch));
+        let outcome = apply_slice(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
@@ -429,11 +421,7 @@ impl OplogApplyWork {
 }
 
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
-pub fn apply_slice(head: &mut HeadStore, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
-    apply_watched(head, slice, until, None)
-}
-
-fn apply_watched(
+pub fn apply_slice(
     head: &mut HeadStore,
     slice: &OplogSlice,
     until: Option<Optime>,
@@ -474,15 +462,12 @@ impl Work for OplogApplyWork {
             // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
             // here, so a slice from before that has nothing that must wait.
             bound = self.bound()?;
-            if let Some(limit) = self.limit(&bound) {
-                let until = Some(Optime::new(limit, i64::MAX));
-                self.apply(&slice, until).await?;
-                if slice.header.last.ts > limit {
-                    self.held = Some(slice);
-                    break;
-                }
-            } else {
-                self.apply(&slice, None).await?;
+            let limit = self.limit(&bound);
+            let until = limit.map(|limit| Optime::new(limit, i64::MAX));
+            self.apply(&slice, until).await?;
+            if limit.is_some_and(|limit| slice.header.last.ts > limit) {
+                self.held = Some(slice);
+                break;
             }
             self.head.flush_if_needed().await?;
             (pace, has_applied) = (NextStep::Again, true);

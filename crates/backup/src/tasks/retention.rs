@@ -48,10 +48,6 @@ impl RetentionWork {
         }
     }
 
-    fn now_ms(&self) -> i64 {
-        self.set.ctx.host.clock.now_ms()
-    }
-
     /// Submits a command; returns `false` if it is refused because the state has changed. The next round decides again.
     async fn submit(&self, command: Command) -> Result<bool, Fault> {
         match submit(&self.set.ctx.control, command).await {
@@ -62,7 +58,7 @@ impl RetentionWork {
     }
 
     async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
-        let now_ms = self.now_ms();
+        let now_ms = self.set.ctx.now_ms();
         let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
         let goes = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
         for id in plan.dropped.into_iter().filter(goes) {
@@ -82,7 +78,7 @@ impl RetentionWork {
     /// Ends restores to an archive that no client fetches or reads any more. They would keep their image and its oplog
     /// permanently.
     async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
-        let now_ms = self.now_ms();
+        let now_ms = self.set.ctx.now_ms();
         let is_open = |id: u64, restore: &Restore| {
             restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_to_archive(id, restore)
         };
@@ -133,7 +129,7 @@ impl RetentionWork {
         let Some((start, _)) = oplog.range() else {
             return Ok(());
         };
-        let plan = retention::plan(state, &self.set.id, self.now_ms()).unwrap_or_default();
+        let plan = retention::plan(state, &self.set.id, self.set.ctx.now_ms()).unwrap_or_default();
         let mut floor = retention::oplog_floor(state, &self.set.id, record.incarnation);
         if let Some(needed) = plan.oplog_needed_from.filter(|needed| floor.unwrap_or(start) < *needed)
             && self.release_oplog(record, record.incarnation, needed).await?
@@ -167,7 +163,7 @@ impl RetentionWork {
                 epoch: record.epoch,
                 after,
                 until,
-                now_ms: self.now_ms(),
+                now_ms: self.set.ctx.now_ms(),
             };
             if self.submit(command).await? {
                 oplog.trim_between(deleted_after, until).await?;
@@ -202,8 +198,9 @@ impl RetentionWork {
             }
             stores => stores?.oplog.range(),
         };
-        let over =
-            |(_, tip): &(Optime, Optime)| retention::is_over(state, &self.set.id, incarnation, *tip, self.now_ms());
+        let over = |(_, tip): &(Optime, Optime)| {
+            retention::is_over(state, &self.set.id, incarnation, *tip, self.set.ctx.now_ms())
+        };
         match range.filter(over) {
             Some((_, tip)) => self.release_oplog(record, incarnation, tip).await,
             None => Ok(false),
@@ -221,7 +218,7 @@ impl RetentionWork {
             incarnation,
             epoch: record.epoch,
             keep_after,
-            now_ms: self.now_ms(),
+            now_ms: self.set.ctx.now_ms(),
         };
         self.submit(command).await
     }

@@ -81,9 +81,7 @@ impl SnapshotWork {
         }
         Ok(())
     }
-}
 
-impl SnapshotWork {
     /// Whether anything was stored since the newest snapshot. Without that, another one would show the same instant and
     /// only look newer.
     async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, Fault> {

@@ -52,7 +52,7 @@ impl Run {
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
     /// check, and only the damaged packs are read.
     pub async fn reassess_blocks(&mut self) -> Result<(), Fault> {
-        let (store, state) = (self.set.repository.blocks().clone(), self.state()?);
+        let (store, state) = (self.set.repository.blocks().clone(), self.set.state()?);
         let mut findings = self.block_findings().await?;
         let known = state
             .integrity_of(&self.set.id)
@@ -86,7 +86,7 @@ impl Run {
         let before = self.standing.counts;
         let (mut walked, mut recovery_images, mut all_read) = (BTreeSet::new(), 0, true);
         loop {
-            let state = self.state()?;
+            let state = self.set.state()?;
             let wanted = |needed: &ImageUser| match &self.snapshot {
                 Some(id) => needed.snapshots.contains(id),
                 None => !needed.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MOST,
@@ -102,7 +102,7 @@ impl Run {
             if let Some(image) = image {
                 let known = inspection.faults.len();
                 inspection.image(&blocks, &image).await?;
-                let now = self.state()?;
+                let now = self.set.state()?;
                 if inspection.faults.len() > known && !living_images(&now, &self.set.id).contains_key(&name) {
                     // The image was removed during the check, so its blocks may be gone.
                     inspection.faults.truncate(known);
@@ -153,7 +153,7 @@ impl Run {
     async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, Fault> {
         let mut read = manifest(&self.set, name.0, &name.1).await;
         if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
-            && living_images(&*self.state()?, &self.set.id).contains_key(name)
+            && living_images(&*self.set.state()?, &self.set.id).contains_key(name)
             && let Some(manifest) = heal_manifest(&self.set, name.0, &name.1).await?
         {
             self.healed(&format!("the manifest of image {}", name.1));
@@ -179,16 +179,12 @@ impl Run {
             self.sound(&object).await?;
             return Ok(decoded.ok());
         };
-        let now = self.state()?;
+        let now = self.set.state()?;
         if living_images(&now, &self.set.id).contains_key(name) {
             self.find(Finding {
-                object,
                 kind: DamageKind::Image,
-                detail,
-                lost: BTreeSet::new(),
-                oplog: None,
                 needed: Some(needed.clone()),
-                is_needless: false,
+                ..Finding::blocks(&object, &detail)
             })
             .await?;
         }

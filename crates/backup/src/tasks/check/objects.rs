@@ -24,7 +24,7 @@ impl Run {
         let all: u64 = listed.iter().map(|pack| pack.size).sum();
         let mut budget = u64::MAX;
         if is_scrub {
-            let state = self.state()?;
+            let state = self.set.state()?;
             let known = state
                 .integrity_of(&self.set.id)
                 .and_then(|known| known.scrub_cycle.clone());
@@ -180,7 +180,7 @@ impl Run {
             } = &walked
             {
                 bytes += slice;
-                let state = self.state()?;
+                let state = self.set.state()?;
                 let known = state.integrity_of(&self.set.id).and_then(|known| known.damage.get(key));
                 if known.is_some_and(|damage| was_read_again(damage.oplog, start, *last)) {
                     self.sound(key).await?;
@@ -204,7 +204,7 @@ impl Run {
                 counts.entries += entries;
                 counts.bytes += bytes;
                 counts.bytes_total = counts.bytes_total.max(counts.bytes);
-                counts.objects = (counts.objects + 1).min(counts.objects_total.max(counts.objects + 1));
+                counts.objects += 1;
                 counts.objects_total = counts.objects_total.max(counts.objects);
                 Ok(())
             }
@@ -225,13 +225,9 @@ impl Run {
         range: Option<(Optime, Optime)>,
     ) -> Result<(), Fault> {
         self.find(Finding {
-            object,
             kind: DamageKind::Oplog,
-            detail,
-            lost: BTreeSet::new(),
             oplog: range.map(|(after, until)| (incarnation, after, until)),
-            needed: None,
-            is_needless: false,
+            ..Finding::blocks(&object, &detail)
         })
         .await
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_cluster::Command;
 use headwater_cluster::integrity::{Check, CheckKind, CheckProgress, CheckState, DamageKind, ScrubCycle};
-use headwater_cluster::{Command, State};
 use headwater_model::{Optime, SnapshotId, limits};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -121,8 +121,7 @@ impl Run {
         }
         match self.kind {
             // The blocks of a single snapshot were read together with its image.
-            CheckKind::Data if self.snapshot.is_some() => Ok(()),
-            CheckKind::Structure if self.snapshot.is_some() => Ok(()),
+            CheckKind::Data | CheckKind::Structure if self.snapshot.is_some() => Ok(()),
             CheckKind::Structure => self.oplog(false).await,
             CheckKind::Data | CheckKind::Scrub => {
                 self.packs().await?;
@@ -130,12 +129,6 @@ impl Run {
             }
             CheckKind::RestoreVerification(_) | CheckKind::Source { .. } => Ok(()),
         }
-    }
-
-    /// The present control state.
-    pub fn state(&self) -> Result<Arc<State>, Fault> {
-        let state = self.set.state()?;
-        Ok(state)
     }
 
     /// Records damage: in the control state, and in the findings of this check.
@@ -153,7 +146,7 @@ impl Run {
 
     /// An object was read completely and is whole: clears damage that was recorded for it.
     pub async fn sound(&mut self, object: &str) -> Result<(), Fault> {
-        let state = self.state()?;
+        let state = self.set.state()?;
         let known = state.integrity_of(&self.set.id);
         if !self.cursor.found.contains(object) && known.is_some_and(|known| known.damage.contains_key(object)) {
             super::damage::clear_damage(&self.set, object).await?;
@@ -168,7 +161,7 @@ impl Run {
         if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many {
             return Ok(());
         }
-        let state = self.state()?;
+        let state = self.set.state()?;
         let known = state
             .integrity_of(&self.set.id)
             .into_iter()

@@ -123,6 +123,7 @@ fn scratch(number: u64, way: u64) -> u64 {
     (1 << 63) | (number << 1) | way
 }
 
+#[derive(Default)]
 struct Compared {
     documents: u64,
     bytes: u64,
@@ -132,11 +133,7 @@ struct Compared {
 async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, Fault> {
     let near = made(set, &ways.near, scratch(number, 0)).await?;
     let far = made(set, &ways.far, scratch(number, 1)).await?;
-    let mut compared = Compared {
-        documents: 0,
-        bytes: 0,
-        differing: Vec::new(),
-    };
+    let mut compared = Compared::default();
     let uuids =
         |made: &PointInTimeData| -> Vec<CollectionUuid> { made.head().collections().map(|c| c.uuid()).collect() };
     let all: BTreeSet<CollectionUuid> = uuids(&near).into_iter().chain(uuids(&far)).collect();

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_cluster::{Command, State, retention};
+use headwater_cluster::{State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
 
-use crate::base::submit::submit;
+use super::report_removed;
 use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::epoch_of;
@@ -99,13 +99,7 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
 /// and be committed at last. Once a later command is committed, the earlier one is applied here, too, or never will be.
 async fn wait_for_raft_commit(set: &ReplicaSetContext) -> Result<(), Fault> {
     let (_, record) = set.record()?;
-    let nothing = Command::PacksRemoved {
-        set: set.id.clone(),
-        epoch: record.epoch,
-        packs: Vec::new(),
-    };
-    submit(&set.ctx.control, nothing).await?;
-    Ok(())
+    report_removed(set, &record, &[]).await
 }
 
 #[cfg(test)]

@@ -44,10 +44,6 @@ impl GroomWork {
         }
     }
 
-    fn now_ms(&self) -> i64 {
-        self.set.ctx.host.clock.now_ms()
-    }
-
     /// Deletes condemned packs that are still there: a former owner, or this child before it was interrupted, did not get to it.
     async fn remove_condemned(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
         let Some(grooming) = state.grooms.get(&self.set.id) else {
@@ -78,7 +74,7 @@ impl GroomWork {
                     .get(&self.set.id)
                     .and_then(|grooming| grooming.last.as_ref()),
                 packs_bytes,
-                now_ms: self.now_ms(),
+                now_ms: self.set.ctx.now_ms(),
             },
         ))
     }
@@ -87,7 +83,7 @@ impl GroomWork {
         tracing::info!(why, "groom begins");
         let mut report = GroomReport {
             asked_ms: asked.map(|asked| asked.at_ms),
-            began_ms: self.now_ms(),
+            began_ms: self.set.ctx.now_ms(),
             why,
             dry_run: asked.is_some_and(|asked| asked.dry_run),
             ..GroomReport::default()
@@ -97,7 +93,7 @@ impl GroomWork {
             None => self.set.ctx.tuning.groom.thresholds,
         };
         let ended = packs::groom(&self.set, &*self.head, record, thresholds, &mut report).await;
-        report.ended_ms = self.now_ms();
+        report.ended_ms = self.set.ctx.now_ms();
         report.error = match ended {
             Ok(()) => None,
             Err(Fault::Fenced(message)) => return Err(Fault::Fenced(message)),
@@ -125,6 +121,10 @@ impl GroomWork {
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
 pub(super) async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
     set.repository.blocks().remove_condemned(packs).await?;
+    report_removed(set, record, packs).await
+}
+
+async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
     let removal = Command::PacksRemoved {
         set: set.id.clone(),
         epoch: record.epoch,

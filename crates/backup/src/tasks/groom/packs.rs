@@ -23,6 +23,7 @@ use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
 use super::leftovers::{known, listed};
+use super::report_removed;
 use crate::base::submit::submit;
 use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
@@ -75,19 +76,16 @@ pub async fn groom(
     }
     for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
         let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
-        let removed = packs.len() as u64;
         report.copied_bytes += live_bytes.condemn(&batch).await?;
-        let (id, epoch) = (set.id.clone(), record.epoch);
         let condemn = Command::CondemnPacks {
-            set: id.clone(),
-            epoch,
+            set: set.id.clone(),
+            epoch: record.epoch,
             packs: packs.clone(),
         };
         submit(&set.ctx.control, condemn).await?;
         live_bytes.remove(&batch).await?;
-        let removal = Command::PacksRemoved { set: id, epoch, packs };
-        submit(&set.ctx.control, removal).await?;
-        report.packs_removed += removed;
+        report_removed(set, record, &packs).await?;
+        report.packs_removed += packs.len() as u64;
     }
     (_, report.bytes_after) = store.stored_size().await?;
     Ok(())

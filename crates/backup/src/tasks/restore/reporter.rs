@@ -58,7 +58,7 @@ impl ProgressReporter {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReportedProgress> {
-        lock(&self.reported)
+        self.reported.lock()
     }
 
     pub(super) fn expect(&self, bytes: u64) {
@@ -148,10 +148,6 @@ impl ProgressReporter {
         submit(&self.set.ctx.control, command).await?;
         Ok(())
     }
-}
-
-fn lock(reported: &Mutex<ReportedProgress>) -> MutexGuard<'_, ReportedProgress> {
-    reported.lock()
 }
 
 #[async_trait]

@@ -321,7 +321,7 @@ impl Comparer {
             set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
             self.sides.reach(Ts(before.0.saturating_add(1))).await?;
         }
-        let at = self.sides.publish_repair(example).await?;
+        let at = self.sides.publish_repair(RepairKind::Difference(example)).await?;
         for (namespace, (what, count)) in collections {
             self.progress.repaired += count;
             let more = match count {

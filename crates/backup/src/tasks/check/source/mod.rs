@@ -47,7 +47,7 @@ impl Run {
     /// Compares with the source: everything if `full` is set, otherwise a part, where the last comparison ended.
     pub async fn compare(&mut self, full: bool, dry_run: bool) -> Result<(), Fault> {
         if self.standing.comparison.is_none() {
-            let state = self.state()?;
+            let state = self.set.state()?;
             let last = state.integrity_of(&self.set.id).and_then(scrub::last_comparison);
             self.standing.comparison = Some(start(last, full, self.set.ctx.host.clock.now_ms()));
         }
@@ -77,7 +77,7 @@ impl Run {
                 "the initial sync is not complete; compare after it".to_owned(),
             ));
         }
-        if !dry_run && healing::may_help(&*self.state()?, &self.set.id) {
+        if !dry_run && healing::may_help(&*self.set.state()?, &self.set.id) {
             self.heal().await?;
         }
         let mode = if dry_run { Mode::Report } else { Mode::Repair };

@@ -50,11 +50,6 @@ impl Reach {
         let read = Box::new(move |head: &mut Head| _ = answer.send(read(head)));
         of_head(self.head.read(ReadRequest { at_least, read }), answered).await
     }
-
-    async fn repair(&self, repair: Repair, kind: RepairKind) -> Result<Ts, Fault> {
-        let (answer, answered) = oneshot::channel();
-        of_head(self.head.repair(RepairRequest { repair, kind, answer }), answered).await
-    }
 }
 
 /// Access to both sides. Every call fails once the head was opened again, since the repair has missed entries then.
@@ -129,10 +124,9 @@ impl Sides {
     }
 
     /// Lets the corrections take effect, and returns at which position.
-    pub async fn publish_repair(&self, example: String) -> Result<Ts, Fault> {
-        self.reach
-            .repair(self.repair.clone(), RepairKind::Difference(example))
-            .await
+    pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, Fault> {
+        let (repair, (answer, answered)) = (self.repair.clone(), oneshot::channel());
+        of_head(self.reach.head.repair(RepairRequest { repair, kind, answer }), answered).await
     }
 
     /// Lets corrections take effect that only add what the head lacks.
@@ -141,7 +135,7 @@ impl Sides {
         let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
         let read_until = *self.read_until.lock();
         self.reach(next.max(read_until)).await?;
-        self.reach.repair(self.repair.clone(), kind).await.map(drop)
+        self.publish_repair(kind).await.map(drop)
     }
 
     /// Records that a document was neither found equal nor corrected.
