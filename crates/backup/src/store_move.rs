@@ -272,8 +272,7 @@ impl Move {
                 continue;
             }
             let objects = self.to.opened.at(to);
-            let marked = ownership::mark_moved(objects.as_ref(), part, &from.to_string()).await;
-            marked?;
+            ownership::mark_moved(objects.as_ref(), part, &from.to_string()).await?;
             for object in self.of_part(objects, part).await? {
                 objects.delete(&object.key).await?;
             }
@@ -297,10 +296,8 @@ impl Move {
         eprintln!("the daemons stop now; agents wait for them");
         let bytes = self.until_quiet().await?;
         for (part, from, to) in self.parts() {
-            let left = ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await;
-            left?;
-            let back = ownership::reclaim_part(self.to.opened.at(to).as_ref(), part).await;
-            back?;
+            ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await?;
+            ownership::reclaim_part(self.to.opened.at(to).as_ref(), part).await?;
         }
         let last = if self.to.has(old) { old } else { new };
         self.to.claim_all(&self.cluster, last).await?;

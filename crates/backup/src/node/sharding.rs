@@ -90,12 +90,6 @@ pub fn kind(deployment: &Deployment) -> &'static str {
     }
 }
 
-/// Lists replica sets for a user who named only a deployment that has several.
-pub fn names(sets: &[ReplicaSetId]) -> String {
-    let names: Vec<String> = sets.iter().map(ToString::to_string).collect();
-    names.join(", ")
-}
-
 /// Publishes the members that an agent found, if they are new and the agent streams the deployment. The leader calls this.
 pub async fn record_clusters(ctx: &NodeContext, request: &OrdersRequest) {
     let state = ctx.control.state();

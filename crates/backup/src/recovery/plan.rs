@@ -163,6 +163,7 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
 }
 
 /// A catalog, sorted by kinds of pieces.
+#[derive(Default)]
 struct ParsedCatalog {
     deployments: BTreeMap<DeploymentName, Deployment>,
     sets: BTreeMap<ReplicaSetId, ReplicaSet>,
@@ -176,14 +177,7 @@ struct ParsedCatalog {
 
 impl ParsedCatalog {
     fn of(catalog: &Catalog) -> ParsedCatalog {
-        let mut known = ParsedCatalog {
-            deployments: BTreeMap::new(),
-            sets: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
-            retired: BTreeSet::new(),
-            rest: Vec::new(),
-            by_evidence: BTreeSet::new(),
-        };
+        let mut known = ParsedCatalog::default();
         for piece in catalog.pieces.iter().cloned() {
             match piece {
                 CatalogEntry::Deployment { name, deployment } => _ = known.deployments.insert(name, deployment),

@@ -19,9 +19,7 @@ impl ReplicaSetContext {
         if checkpoints::wanted_noop(&state, &self.id, Ts::ZERO).is_none() {
             return Ok(None);
         }
-        let stores = self.stores(record.incarnation).await?;
-        let tip = stores.oplog.tip().await?;
-        let tip = tip.map_or(Ts::ZERO, |tip| tip.after.ts);
+        let tip = self.tip(record.incarnation).await?.map_or(Ts::ZERO, |tip| tip.ts);
         // Read the state again after the tip, so that the decision is based on a state at least as new as the tip.
         let state = self.state()?;
         let wanted = checkpoints::wanted_noop(&state, &self.id, tip);

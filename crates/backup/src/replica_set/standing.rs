@@ -19,10 +19,8 @@ impl ReplicaSetContext {
     /// How far the backup is, and whether it goes on.
     pub async fn standing(&self) -> Result<BackupPosition, Refusal> {
         let (_, record) = self.record()?;
-        let stores = self.stores(record.incarnation).await?;
-        let tail = stores.oplog.tip().await?;
         Ok(BackupPosition {
-            tip: tail.map(|tail| tail.after),
+            tip: self.tip(record.incarnation).await?,
             is_streamed: self.live_status.last_report().is_streamed(),
         })
     }
