@@ -250,6 +250,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_grows_and_a_pause_ends_steadiness() {
         let (mut sights, node) = (Sightings::default(), NodeId(1));
+        let health = |sights: &Sightings| {
+            let health = sights.of(node);
+            (health.silent_ms, health.steady_ms, health.leaving)
+        };
         assert_eq!((sights.of(node).silent_ms, sights.of(node).steady_ms), (0, 0));
         sights.request_received(node, 1000);
         tokio::time::advance(Duration::from_millis(900)).await;
@@ -257,28 +261,14 @@ mod tests {
         sights.ping_answered(node, &pong(r#"{"leaving": true}"#), 1000);
         assert_eq!(sights.of(node).silent_ms, 900, "it answers, but does not report");
         sights.request_received(node, 1000);
-        assert_eq!(
-            (
-                sights.of(node).silent_ms,
-                sights.of(node).steady_ms,
-                sights.of(node).leaving
-            ),
-            (0, 900, true)
-        );
+        assert_eq!(health(&sights), (0, 900, true));
         tokio::time::advance(Duration::from_millis(1000)).await;
         assert_eq!(sights.ms_since_last_request(node), 1000);
         let program = Some(Program::OWN);
         sights.ping_answered(node, &Pong { program, ..pong(PLAIN) }, 1000);
         assert_eq!(sights.programs()[&node], Program::OWN);
         sights.request_received(node, 1000);
-        assert_eq!(
-            (
-                sights.of(node).silent_ms,
-                sights.of(node).steady_ms,
-                sights.of(node).leaving
-            ),
-            (0, 0, false)
-        );
+        assert_eq!(health(&sights), (0, 0, false));
     }
 
     #[tokio::test(start_paused = true)]

@@ -136,14 +136,10 @@ fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use headwater_cluster::{Command, NodeId, apply};
-    use headwater_model::Optime;
+    use headwater_cluster::{NodeId, apply};
 
     use super::*;
-
-    fn at(n: u32) -> Optime {
-        Optime::new(Ts::new(n, 1), 1)
-    }
+    use crate::replica_set::ingest::tests::{at, registration};
 
     #[test]
     fn an_undecided_instant_is_refused_with_the_last_one_before_the_first_prepare() {
@@ -193,21 +189,7 @@ mod tests {
         );
         let set: ReplicaSetId = "shop/rs0".parse().unwrap();
         let mut state = State::default();
-        let add = Command::AddDeployment {
-            name: set.deployment().clone(),
-            uri: "mongodb://h".into(),
-            snapshot_interval_s: 3600,
-            created_ms: 0,
-            key: None,
-            directory: None,
-            filter: None,
-        };
-        let register = Command::RegisterReplicaSet {
-            set: set.clone(),
-            node: NodeId(1),
-            source_version: "6.0.5".into(),
-        };
-        for command in [add, register] {
+        for command in registration(&set, NodeId(1)) {
             assert!(!apply(&mut state, &command).is_refused());
         }
         let record = state.replica_sets[&set].clone();

@@ -197,6 +197,19 @@ fn damage_catalog(found: &mut StoreContents) {
     found.catalogs = vec![(name, Err("its checksum is wrong".to_owned()))];
 }
 
+fn add_damaged_catalog(found: &mut StoreContents, recoveries: u64, index: u64, why: &str) {
+    let newer = CatalogName { recoveries, index };
+    found.catalogs.insert(0, (newer, Err(why.to_owned())));
+}
+
+/// The catalog during the initial sync.
+fn catalog_during(phase: Phase) -> Catalog {
+    let (mut under_way, record) = (catalog(), record(1, phase, None));
+    under_way.pieces.truncate(1);
+    under_way.pieces.push(CatalogEntry::ReplicaSet { set: set(), record });
+    under_way
+}
+
 const BY_EVIDENCE: [&str; 3] = ["recovered-1-100-1", "recovered-1-200-1", "recovered-1-250-1"];
 const SOURCE: &str = "the source and the schedule of shop are lost";
 
@@ -285,15 +298,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
         },
         Case {
             what: "the newest catalog is damaged, the one before is whole",
-            done: |found| {
-                let newer = CatalogName {
-                    recoveries: 2,
-                    index: 5,
-                };
-                found
-                    .catalogs
-                    .insert(0, (newer, Err("its checksum is wrong".to_owned())));
-            },
+            done: |found| add_damaged_catalog(found, 2, 5, "its checksum is wrong"),
             incarnation: 1,
             phase: Phase::Complete,
             head: Some(250),
@@ -321,13 +326,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
         Case {
             what: "the initial sync was running",
             done: |found| {
-                let mut under_way = catalog();
-                under_way.pieces.truncate(1);
-                under_way.pieces.push(CatalogEntry::ReplicaSet {
-                    set: set(),
-                    record: record(1, Phase::Transferring, None),
-                });
-                found.catalogs[0].1 = Ok(under_way);
+                found.catalogs[0].1 = Ok(catalog_during(Phase::Transferring));
                 *own(found) = found_incarnation(1, &[], Some((60, 70)));
             },
             incarnation: 1,
@@ -339,13 +338,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
         Case {
             what: "the initial sync ended after the catalog was written",
             done: |found| {
-                let mut under_way = catalog();
-                under_way.pieces.truncate(1);
-                under_way.pieces.push(CatalogEntry::ReplicaSet {
-                    set: set(),
-                    record: record(1, Phase::Building, None),
-                });
-                found.catalogs[0].1 = Ok(under_way);
+                found.catalogs[0].1 = Ok(catalog_during(Phase::Building));
                 *own(found) = found_incarnation(1, &[100], Some((60, 120)));
             },
             incarnation: 1,
@@ -380,11 +373,7 @@ fn what_is_missing_or_damaged_decides_how_a_replica_set_goes_on() {
 #[test]
 fn a_recovery_counts_on_from_the_newest_name_even_if_that_catalog_is_damaged() {
     let mut found = whole();
-    let newer = CatalogName {
-        recoveries: 5,
-        index: 1,
-    };
-    found.catalogs.insert(0, (newer, Err("torn".to_owned())));
+    add_damaged_catalog(&mut found, 5, 1, "torn");
     assert_eq!(plan(&found).report.recoveries, 6);
 }
 
@@ -435,15 +424,7 @@ fn what_was_removed_does_not_come_back_without_its_catalog_either() {
         incarnation: Incarnation(1),
     }];
     found.catalogs[0].1 = Ok(removed);
-    damage_catalog_before(&mut found);
+    add_damaged_catalog(&mut found, 0, 99, "torn");
     let plan = plan(&found);
     assert!(plan.report.replica_sets.is_empty() && plan.report.deployments.is_empty());
-}
-
-fn damage_catalog_before(found: &mut StoreContents) {
-    let newer = CatalogName {
-        recoveries: 0,
-        index: 99,
-    };
-    found.catalogs.insert(0, (newer, Err("torn".to_owned())));
 }

@@ -35,7 +35,8 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
     ReplicaSetContext::open(ctx, id, epoch).await.unwrap()
 }
 
-pub(crate) async fn register(control: &Control, id: &ReplicaSetId) {
+/// The commands that add a deployment, and register its replica set.
+pub(crate) fn registration(id: &ReplicaSetId, node: NodeId) -> [Command; 2] {
     let add = Command::AddDeployment {
         name: id.deployment().clone(),
         uri: "mongodb://h".into(),
@@ -47,10 +48,14 @@ pub(crate) async fn register(control: &Control, id: &ReplicaSetId) {
     };
     let register = Command::RegisterReplicaSet {
         set: id.clone(),
-        node: control.node(),
+        node,
         source_version: "6.0.5".into(),
     };
-    for command in [add, register] {
+    [add, register]
+}
+
+pub(crate) async fn register(control: &Control, id: &ReplicaSetId) {
+    for command in registration(id, control.node()) {
         submit(control, command).await.unwrap();
     }
 }
@@ -203,24 +208,10 @@ async fn only_the_streaming_agent_can_end_an_incarnation() {
     let set = registered().await;
     let begun = opened(&set).await.incarnation;
     let report = |agent: &str| PollRequest {
-        agent: agent.to_owned(),
-        incarnation: begun,
-        source_last: None,
-        source_newest: None,
-        source_silent_ms: 0,
-        clock_ms: None,
-        source_ahead_ms: None,
-        scan: None,
         fault: Some(StreamFault::OplogLost {
             detail: "it is not there".to_owned(),
         }),
-        written_noop: None,
-        balancer: None,
-        compared: None,
-        looked: None,
-        members: Vec::new(),
-        only_secondary: None,
-        filter: None,
+        ..serde_json::from_value(serde_json::json!({ "agent": agent, "incarnation": begun })).unwrap()
     };
     let lease = Command::GrantLease {
         deployment: set.id.deployment().clone(),
