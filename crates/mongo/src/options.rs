@@ -273,14 +273,8 @@ impl Options {
                 .push("w is ignored: journal=true requires an acknowledgement, which w=0 disables".to_owned());
         }
         if self.is("tls", "false") {
-            let about_tls: Vec<String> = self
-                .values
-                .keys()
-                .filter(|name| name.starts_with("tls") && *name != "tls")
-                .cloned()
-                .collect();
-            for name in about_tls {
-                self.values.remove(&name);
+            let is_about_tls = |name: &str| name.starts_with("tls") && name != "tls";
+            for (name, _) in self.values.extract_if(.., |name, _| is_about_tls(name)) {
                 self.remarks.push(format!("{} is ignored: tls=false", written(&name)));
             }
         }

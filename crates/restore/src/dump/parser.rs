@@ -60,7 +60,9 @@ pub enum ArchiveFault {
     },
 }
 
+#[derive(Default)]
 enum State {
+    #[default]
     Magic,
     Header,
     Prelude,
@@ -80,6 +82,7 @@ struct Progress {
 
 /// Parses an archive. Add bytes with [`ArchiveParser::push`], then call [`ArchiveParser::next_event`] until it returns `None`,
 /// and at the end of the stream [`ArchiveParser::finish`]. Holds at most one document and one chunk.
+#[derive(Default)]
 pub struct ArchiveParser {
     state: State,
     buffer: BytesMut,
@@ -88,19 +91,6 @@ pub struct ArchiveParser {
     /// The number of each entry, by the name that its documents have in the archive.
     by_name: BTreeMap<Namespace, usize>,
     open: usize,
-}
-
-impl Default for ArchiveParser {
-    fn default() -> Self {
-        ArchiveParser {
-            state: State::Magic,
-            buffer: BytesMut::new(),
-            consumed: 0,
-            entries: Vec::new(),
-            by_name: BTreeMap::new(),
-            open: 0,
-        }
-    }
 }
 
 impl ArchiveParser {
@@ -179,13 +169,7 @@ impl ArchiveParser {
                     };
                     return Ok(Some(Event::End(n)));
                 }
-                State::Finished => {
-                    return if self.buffer.is_empty() {
-                        Ok(None)
-                    } else {
-                        Err(self.malformed("there is more after the last namespace"))
-                    };
-                }
+                State::Finished => return self.finish().map(|()| None),
             }
         }
     }

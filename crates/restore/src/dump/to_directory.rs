@@ -24,8 +24,6 @@ pub struct Extracted {
     pub namespaces: u64,
     /// Number of documents.
     pub documents: u64,
-    /// Size in bytes of BSON.
-    pub bytes: u64,
 }
 
 /// Extracts an archive while it arrives.
@@ -71,11 +69,6 @@ impl ArchiveToDirectory {
         Ok(())
     }
 
-    /// What was written so far.
-    pub fn done(&self) -> Extracted {
-        self.done
-    }
-
     /// Call this at the end of the stream. The directory gets its name only now, and only if the archive was complete.
     pub async fn finish(self) -> Result<Extracted, ExtractFault> {
         self.parser.finish()?;
@@ -97,7 +90,6 @@ impl ArchiveToDirectory {
                 self.run.0 = n;
                 self.run.1.extend_from_slice(&document);
                 self.done.documents += 1;
-                self.done.bytes += document.len() as u64;
             }
             Event::End(n) if self.entries[n].kind == EntryType::View => {}
             Event::End(n) => {
