@@ -83,9 +83,13 @@ impl Writer {
     }
 
     fn name(&mut self, kind: u8, name: &str) {
-        self.out.push(kind);
-        self.out.extend_from_slice(name.as_bytes());
-        self.out.push(0);
+        raw::name(&mut self.out, kind, name.as_bytes());
+    }
+
+    /// Begins a document or array within the current one.
+    fn nest(&mut self, kind: u8, name: &str) {
+        self.name(kind, name);
+        self.begin();
     }
 
     fn text(&mut self, name: &str, value: &str) {
@@ -127,13 +131,8 @@ impl Writer {
     }
 
     fn majority(&mut self) {
-        self.name(0x03, "writeConcern");
-        self.begin();
-        self.text("w", "majority");
-        self.name(0x10, "wtimeout");
-        self.out
-            .extend_from_slice(&(MAJORITY_WITHIN.as_millis() as i32).to_le_bytes());
-        self.end();
+        let concern = rawdoc! { "w": "majority", "wtimeout": MAJORITY_WITHIN.as_millis() as i32 };
+        self.document("writeConcern", concern.as_bytes());
     }
 
     fn statement(mut self) -> Bytes {
@@ -168,8 +167,7 @@ fn command(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> Writer {
     if verb != Verb::Delete {
         writer.writing(to);
     }
-    writer.name(0x04, list);
-    writer.begin();
+    writer.nest(0x04, list);
     for (n, statement) in statements.iter().enumerate() {
         writer.document(&n.to_string(), statement);
     }
@@ -202,37 +200,22 @@ pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::err
     if to.raw_data {
         writer.boolean("rawData", true);
     }
-    writer.name(0x04, "pipeline");
-    writer.begin();
-    for stage in ["0", "1"] {
-        writer.name(0x03, stage);
-        writer.begin();
-        match stage {
-            "0" => {
-                for name in ["$match", "_id"] {
-                    writer.name(0x03, name);
-                    writer.begin();
-                }
-                writer.name(0x04, "$in");
-                writer.begin();
-                for (n, document) in documents.iter().enumerate() {
-                    if let Ok(id) = raw::id_of(document) {
-                        writer.name(id.kind, &n.to_string());
-                        writer.out.extend_from_slice(id.value);
-                    }
-                }
-                for _ in 0..3 {
-                    writer.end();
-                }
-            }
-            _ => writer.text("$count", "n"),
+    writer.nest(0x04, "pipeline");
+    for (kind, name) in [(0x03, "0"), (0x03, "$match"), (0x03, "_id"), (0x04, "$in")] {
+        writer.nest(kind, name);
+    }
+    for (n, document) in documents.iter().enumerate() {
+        if let Ok(id) = raw::id_of(document) {
+            writer.name(id.kind, &n.to_string());
+            writer.out.extend_from_slice(id.value);
         }
+    }
+    for _ in 0..4 {
         writer.end();
     }
+    writer.document("1", rawdoc! { "$count": "n" }.as_bytes());
     writer.end();
-    writer.name(0x03, "cursor");
-    writer.begin();
-    writer.end();
+    writer.document("cursor", &raw::EMPTY_DOCUMENT);
     writer.finish()
 }
 
@@ -254,8 +237,7 @@ pub(crate) fn replacement(query: &RawDocument, document: &[u8], upsert: bool) ->
     let mut writer = Writer::new(document.len() + 256);
     writer.document("q", query.as_bytes());
     for (kind, name) in [(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")] {
-        writer.name(kind, name);
-        writer.begin();
+        writer.nest(kind, name);
     }
     writer.document("$literal", document);
     for _ in 0..3 {
@@ -273,8 +255,7 @@ pub(super) fn replace(
 ) -> bson::error::Result<Option<RawDocumentBuf>> {
     let Ok(id) = raw::id_of(document) else { return Ok(None) };
     let mut query = Writer::new(64);
-    query.name(0x03, "_id");
-    query.begin();
+    query.nest(0x03, "_id");
     query.name(id.kind, "$eq");
     query.out.extend_from_slice(id.value);
     query.end();
