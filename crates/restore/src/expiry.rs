@@ -2,18 +2,16 @@
 
 use bson::{Bson, Document};
 
+use crate::load::create;
 use crate::naming::{Chosen, Item, Kind};
 
 const OPTION: &str = "expireAfterSeconds";
 
 /// Describes, for people, which collections will delete documents by themselves once they are restored.
 pub fn expiring(chosen: &Chosen) -> Vec<String> {
-    let described = |item: &Item| {
-        expiries(item)
-            .map(|how| format!("{}: {how}", item.to))
-            .collect::<Vec<_>>()
-    };
-    chosen.items.iter().flat_map(described).collect()
+    let items = chosen.items.iter();
+    let described = items.flat_map(|item| expiries(item).map(move |how| format!("{}: {how}", item.to)));
+    described.collect()
 }
 
 /// Removes every expiry, so that restored documents stay, however old they are.
@@ -48,11 +46,7 @@ fn expiries(item: &Item) -> impl Iterator<Item = String> {
     let is_own = |index: &&Document| !index.contains_key("clustered");
     let indexes = data.into_iter().flat_map(|data| data.indexes.iter()).filter(is_own);
     let of_indexes = indexes.filter_map(|index| Some(after(index.get(OPTION)?, first_field(index)?)));
-    of_collection
-        .into_iter()
-        .chain(of_indexes)
-        .collect::<Vec<_>>()
-        .into_iter()
+    of_collection.into_iter().chain(of_indexes)
 }
 
 fn first_field(index: &Document) -> Option<&str> {
@@ -60,12 +54,7 @@ fn first_field(index: &Document) -> Option<&str> {
 }
 
 fn after(seconds: &Bson, field: &str) -> String {
-    let seconds = match seconds {
-        Bson::Int32(seconds) => i64::from(*seconds),
-        Bson::Int64(seconds) => *seconds,
-        Bson::Double(seconds) => *seconds as i64,
-        _ => 0,
-    };
+    let seconds = create::number(seconds).unwrap_or(0);
     const UNITS: [(i64, &str); 4] = [(86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")];
     let is_whole = |(size, _): &&(i64, &str)| seconds >= *size && seconds % size == 0;
     let (size, unit) = UNITS.iter().find(is_whole).unwrap_or(&(1, "second"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
@@ -36,6 +36,33 @@ pub struct PointInTimeCollection {
 }
 
 impl PointInTimeCollection {
+    /// A collection without documents.
+    pub(crate) fn empty(namespace: Namespace, uuid: CollectionUuid, options: Document, indexes: Vec<Document>) -> Self {
+        PointInTimeCollection {
+            namespace,
+            uuid,
+            options,
+            indexes: indexes.into(),
+            documents: 0,
+            bytes: 0,
+            is_estimate: false,
+            is_partial: false,
+        }
+    }
+
+    /// A collection without documents and indexes, whose UUID is the beginning of its name.
+    #[cfg(test)]
+    pub(crate) fn example(name: &str, options: Document) -> Self {
+        let mut uuid = [0; 16];
+        uuid[..name.len().min(16)].copy_from_slice(&name.as_bytes()[..name.len().min(16)]);
+        Self::empty(
+            Namespace::parse(name).unwrap(),
+            CollectionUuid(uuid),
+            options,
+            Vec::new(),
+        )
+    }
+
     /// Whether the order of its documents is part of its data.
     pub fn is_capped(&self) -> bool {
         truthy(&self.options, "capped")
@@ -96,6 +123,15 @@ impl PointInTimeView {
         })
     }
 
+    /// Its definition, as `create` takes it and `system.views` stores it.
+    pub(crate) fn options(&self) -> Document {
+        let mut options = doc! { "viewOn": &self.view_on, "pipeline": &self.pipeline };
+        if let Some(collation) = &self.collation {
+            options.insert("collation", collation.clone());
+        }
+        options
+    }
+
     /// Whether the server made it for a time series. Users may define other views on the same buckets.
     pub fn is_of_series(&self) -> bool {
         self.view_on.strip_prefix(BUCKETS) == Some(&self.namespace.coll)
@@ -139,6 +175,15 @@ pub enum SourceFault {
     /// The store or the head failed.
     #[error("the backup cannot be read: {0}")]
     Backup(String),
+}
+
+impl SourceFault {
+    pub(crate) fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceFault {
+        SourceFault::Document {
+            namespace: namespace.clone(),
+            detail: detail.to_string(),
+        }
+    }
 }
 
 impl From<SourceFault> for Refusal {
@@ -223,10 +268,7 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
         .iter()
         .filter(|c| c.namespace.coll == "system.views")
     {
-        let damaged = |detail: String| SourceFault::Document {
-            namespace: collection.namespace.clone(),
-            detail,
-        };
+        let damaged = |detail: String| SourceFault::malformed(&collection.namespace, detail);
         let mut rows = source.rows(collection.uuid, None).await?;
         loop {
             let batch = match rows.next_batch().await {

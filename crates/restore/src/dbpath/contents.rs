@@ -67,15 +67,8 @@ pub(super) struct Contents<'a> {
     pub left_out: Vec<String>,
 }
 
-fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceFault {
-    SourceFault::Document {
-        namespace: namespace.clone(),
-        detail: detail.to_string(),
-    }
-}
-
 fn encoded(of: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceFault> {
-    definitions::encode(document).map_err(|detail| malformed(of, detail))
+    definitions::encode(document).map_err(|detail| SourceFault::malformed(of, detail))
 }
 
 impl<'a> Contents<'a> {
@@ -132,7 +125,7 @@ impl<'a> Contents<'a> {
             match self.collections.entry(name.clone()).or_insert_with(new) {
                 (_, Documents::Made(made)) => made.push(encoded(name, &row)?),
                 _ => {
-                    return Err(malformed(
+                    return Err(SourceFault::malformed(
                         name,
                         "a restored collection has this name, which the server reserves",
                     ));
@@ -154,12 +147,8 @@ impl<'a> Contents<'a> {
             let (to, views) = (&item.to, Namespace::new(&item.to.db, "system.views"));
             match (&item.kind, &item.data) {
                 (Kind::View(view), _) => {
-                    let mut row = doc! { "_id": to.to_string(), "viewOn": &view.view_on, "pipeline": &view.pipeline };
-                    row.extend(
-                        view.collation
-                            .iter()
-                            .map(|collation| ("collation".to_owned(), collation.into())),
-                    );
+                    let mut row = doc! { "_id": to.to_string() };
+                    row.extend(view.options());
                     self.add_rows(&views, [row])?;
                 }
                 (Kind::AuthSchema, _) => self.add_rows(to, version_row(source, "authSchema").await?)?,
@@ -203,10 +192,11 @@ impl<'a> Contents<'a> {
 
 fn view_of_series(name: &Namespace, options: &Document) -> Result<Option<Document>, SourceFault> {
     let form = SeriesForm::Buckets { has_view: true };
-    let series = converted(encoded(name, options)?.as_bytes(), name, form).map_err(|e| malformed(name, e))?;
+    let series =
+        converted(encoded(name, options)?.as_bytes(), name, form).map_err(|e| SourceFault::malformed(name, e))?;
     series
         .view
         .map(|view| definitions::decode(&view))
         .transpose()
-        .map_err(|e| malformed(name, e))
+        .map_err(|e| SourceFault::malformed(name, e))
 }

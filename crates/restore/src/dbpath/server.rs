@@ -11,21 +11,14 @@ use crate::source::PointInTimeCollection;
 
 pub(super) fn collection_of(definition: Definition) -> Result<PointInTimeCollection, Error> {
     let decoded = |raw: &RawDocumentBuf| definitions::decode(raw.as_bytes()).map_err(Error::Bson);
-    Ok(PointInTimeCollection {
-        namespace: definition.namespace,
-        uuid: definition.uuid,
-        options: decoded(&definition.options)?,
-        indexes: definition
-            .indexes
-            .iter()
-            .map(decoded)
-            .collect::<Result<Vec<_>, _>>()?
-            .into(),
-        documents: 0,
-        bytes: 0,
-        is_estimate: false,
-        is_partial: false,
-    })
+    let options = decoded(&definition.options)?;
+    let indexes = definition.indexes.iter().map(decoded).collect::<Result<_, _>>()?;
+    Ok(PointInTimeCollection::empty(
+        definition.namespace,
+        definition.uuid,
+        options,
+        indexes,
+    ))
 }
 
 /// Reads the file [`headwater_dbpath::PENDING_INDEXES`], for [`crate::load::build_indexes`].

@@ -21,18 +21,6 @@ pub fn document(out: &mut String, document: &Document) {
     out.push('}');
 }
 
-/// Writes an array of documents.
-pub fn documents(out: &mut String, documents: &[Document]) {
-    out.push('[');
-    for (n, each) in documents.iter().enumerate() {
-        if n > 0 {
-            out.push(',');
-        }
-        document(out, each);
-    }
-    out.push(']');
-}
-
 /// Writes a string.
 pub fn text(out: &mut String, text: &str) {
     out.push_str(&serde_json::Value::from(text).to_string());

@@ -1,6 +1,6 @@
 //! Writes the text of `<collection>.metadata.json`. Pure.
 
-use bson::{Bson, Document, doc};
+use bson::{Bson, Document};
 
 use super::{EntryType, json};
 use crate::naming::{Item, Kind};
@@ -10,13 +10,7 @@ use crate::timeseries;
 /// on buckets that no user can have defined are left out.
 pub fn metadata(item: &Item) -> String {
     let (options, indexes) = match (&item.kind, &item.data) {
-        (Kind::View(view), _) => {
-            let mut options = doc! { "viewOn": &view.view_on, "pipeline": Bson::Array(view.pipeline.clone()) };
-            if let Some(collation) = &view.collation {
-                options.insert("collation", collation.clone());
-            }
-            (options, Vec::new())
-        }
+        (Kind::View(view), _) => (view.options(), Vec::new()),
         (Kind::TimeSeries, Some(buckets)) => {
             let indexes = buckets
                 .indexes
@@ -35,7 +29,7 @@ pub fn metadata(item: &Item) -> String {
         out.push(',');
     }
     out.push_str("\"indexes\":");
-    json::documents(&mut out, &indexes);
+    json::value(&mut out, &Bson::from(indexes));
     if let (Some(uuid), false) = (item.uuid(), item.kind == Kind::TimeSeries) {
         out.push_str(&format!(",\"uuid\":\"{uuid}\""));
     }
@@ -57,29 +51,17 @@ fn index_of_series(buckets: &Document, index: &Document) -> Option<Document> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::{PointInTimeCollection, PointInTimeView};
+    use crate::source::PointInTimeView;
+    use bson::doc;
     use headwater_model::{CollectionUuid, Namespace};
 
     fn item(kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
-        let from = Namespace::new("shop", "old");
-        let data = PointInTimeCollection {
-            namespace: from.clone(),
-            uuid: CollectionUuid([0xab; 16]),
-            options,
-            indexes: indexes.into(),
-            documents: 0,
-            bytes: 0,
-            is_estimate: false,
-            is_partial: false,
-        };
-        let data = (!matches!(kind, Kind::View(_))).then_some(data);
-        Item {
-            from,
-            to: Namespace::new("shop", "new"),
-            kind,
-            data,
-            scope: None,
+        let mut item = Item::example("shop.old", kind, options, indexes);
+        item.to = Namespace::new("shop", "new");
+        if let Some(data) = &mut item.data {
+            data.uuid = CollectionUuid([0xab; 16]);
         }
+        item
     }
 
     #[test]

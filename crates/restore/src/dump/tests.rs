@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bson::{Document, doc};
 use bytes::Bytes;
 use futures::StreamExt;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::Namespace;
 use proptest::prelude::*;
 
 use super::*;
@@ -13,18 +13,7 @@ use crate::naming::{Chosen, Selection, choose};
 use crate::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
 
 fn collection(name: &str, options: Document) -> PointInTimeCollection {
-    let mut uuid = [0; 16];
-    uuid[..name.len().min(16)].copy_from_slice(&name.as_bytes()[..name.len().min(16)]);
-    PointInTimeCollection {
-        namespace: Namespace::parse(name).unwrap(),
-        uuid: CollectionUuid(uuid),
-        options,
-        indexes: Default::default(),
-        documents: 0,
-        bytes: 0,
-        is_estimate: false,
-        is_partial: false,
-    }
+    PointInTimeCollection::example(name, options)
 }
 
 fn raw(document: Document) -> Bytes {

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use headwater_model::Namespace;
 
 use super::data_collection::DataCollection;
-use super::finish::unusable;
-use super::target::{code, error_code, majority};
+use super::target::majority;
 use super::{Load, LoadFault, Stage, batch};
 use crate::naming::{Item, Kind};
+use crate::source::SourceFault;
 
 /// The database in which servers store users and roles.
 const DATABASE: &str = "admin";
@@ -107,7 +107,7 @@ impl Load<'_> {
         self.forget(way).await?;
         let passed_in = DataCollection::ordinary(Namespace::new(DATABASE, way.passed_in));
         for some in accounts.chunks(1000) {
-            let command = batch::insert(&passed_in, some).map_err(|e| unusable(&item.to, &e))?;
+            let command = batch::insert(&passed_in, some).map_err(|e| SourceFault::malformed(&item.to, e))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
             sent.map_err(|e| self.target.fault(&format!("documents of {}", passed_in.name), &e))?;
         }
@@ -131,13 +131,7 @@ impl Load<'_> {
 
     /// Drops the temporary collection, also one that an earlier attempt left.
     async fn forget(&self, way: &Way) -> Result<(), LoadFault> {
-        let command = doc! { "drop": way.passed_in, "writeConcern": majority() };
-        match self.target.try_run(DATABASE, &command).await {
-            Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
-                Err(self.target.fault(&format!("drop of {DATABASE}.{}", way.passed_in), &e))
-            }
-            _ => Ok(()),
-        }
+        self.drop_collection(&Namespace::new(DATABASE, way.passed_in)).await
     }
 }
 

@@ -1,7 +1,6 @@
 //! Builds the commands that create a collection as it was at the source. Pure.
 
-use bson::spec::BinarySubtype;
-use bson::{Binary, Bson, Document, doc};
+use bson::{Bson, Document, Uuid, doc};
 use headwater_model::Namespace;
 
 use super::data_collection::DataCollection;
@@ -56,12 +55,8 @@ pub(crate) fn making(item: &Item, at: &Namespace, features: Features) -> CreateP
     let (Some(data), to) = (&item.data, &item.to) else {
         return match &item.kind {
             Kind::View(view) => {
-                let mut create = doc! {
-                    "create": &at.coll, "viewOn": &view.view_on, "pipeline": Bson::Array(view.pipeline.clone()),
-                };
-                if let Some(collation) = &view.collation {
-                    create.insert("collation", collation.clone());
-                }
+                let mut create = doc! { "create": &at.coll };
+                create.extend(view.options());
                 CreatePlan {
                     create: Some(create),
                     ..CreatePlan::nothing(at)
@@ -175,10 +170,7 @@ pub(super) fn with_uuid(item: &Item, making: &CreatePlan, features: Features) ->
         // `applyOps` does not create the index on `_id` by itself.
         create.insert("idIndex", compatible(on_id));
     }
-    let uuid = Binary {
-        subtype: BinarySubtype::Uuid,
-        bytes: data.uuid.0.to_vec(),
-    };
+    let uuid = Uuid::from_bytes(data.uuid.0);
     let entry = doc! { "op": "c", "ns": format!("{}.$cmd", name.db), "ui": uuid, "o": create };
     Some(doc! { "applyOps": [entry] })
 }
@@ -281,7 +273,7 @@ pub(super) fn bare(command: &Document) -> Option<(Document, Vec<String>)> {
     (!without.is_empty()).then_some((command, without))
 }
 
-pub(super) fn number(value: &Bson) -> Option<i64> {
+pub(crate) fn number(value: &Bson) -> Option<i64> {
     match value {
         Bson::Int32(n) => Some(i64::from(*n)),
         Bson::Int64(n) => Some(*n),

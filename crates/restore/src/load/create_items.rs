@@ -167,7 +167,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadFault> {
+    pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadFault> {
         let command = doc! { "drop": &name.coll, "writeConcern": majority() };
         match self.target.try_run(&name.db, &command).await {
             Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
@@ -200,11 +200,10 @@ impl Load<'_> {
 
     /// Creates a collection. If the target refuses options that the documents do not need, creates it without them.
     async fn create_with_what_it_takes(&self, name: &Namespace, command: &Document) -> Result<(), LoadFault> {
-        let refused = match self.run_ignoring_collation(name, command, "create").await {
+        let (what, detail) = match self.run_ignoring_collation(name, command, "create").await {
             Err(LoadFault::Definition { what, detail }) => (what, detail),
             created => return created.map(drop),
         };
-        let (what, detail) = refused;
         let Some((bare, without)) = create::bare(command) else {
             return Err(LoadFault::Definition { what, detail });
         };

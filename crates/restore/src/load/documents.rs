@@ -94,10 +94,7 @@ impl Load<'_> {
     ) -> Result<Arrived, LoadFault> {
         let to = &making.data;
         let name = &to.name;
-        let unusable = |e: bson::error::Error| SourceFault::Document {
-            namespace: name.clone(),
-            detail: e.to_string(),
-        };
+        let unusable = |e: bson::error::Error| SourceFault::malformed(name, e);
         let command = batch::insert(to, &batch.documents).map_err(unusable)?;
         let ours = self.resumed && !is_capped;
         let (mut reply, mut repeated) = self.insert(to, &batch, &command, ours).await?;
@@ -182,10 +179,7 @@ impl Load<'_> {
 
     /// Counts the documents of a batch that are at the target, and returns the answer of an insert that had written them.
     async fn found(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadFault> {
-        let command = batch::count_there(to, &batch.documents).map_err(|e| SourceFault::Document {
-            namespace: to.name.clone(),
-            detail: e.to_string(),
-        })?;
+        let command = batch::count_there(to, &batch.documents).map_err(|e| SourceFault::malformed(&to.name, e))?;
         let counted = self.target.run_raw(&to.name.db, &command).await;
         let (reply, _) = counted.map_err(|e| self.target.fault(&format!("aggregate of {}", to.name), &e))?;
         let first = first_batch(&reply).next().and_then(|counted| counted.get("n")).cloned();
@@ -222,35 +216,16 @@ impl Load<'_> {
 
 /// Groups rows into batches.
 fn batches<'a>(rows: Box<dyn Rows + 'a>) -> impl stream::Stream<Item = Result<Batch, SourceFault>> + 'a {
-    struct Gathering<'a> {
-        rows: Box<dyn Rows + 'a>,
-        waiting: std::vec::IntoIter<Row>,
-        held: Option<Row>,
-        batcher: Batcher,
-    }
-    let start = Gathering {
-        rows,
-        waiting: Vec::new().into_iter(),
-        held: None,
-        batcher: Batcher::default(),
-    };
-    stream::try_unfold(start, |mut g| async move {
+    let start = (rows, Vec::<Row>::new().into_iter().peekable(), Batcher::default());
+    stream::try_unfold(start, |(mut rows, mut waiting, mut batcher)| async move {
         loop {
-            let row = match g.held.take().or_else(|| g.waiting.next()) {
-                Some(row) => row,
-                None => {
-                    g.waiting = g.rows.next_batch().await?.into_iter();
-                    if g.waiting.len() == 0 {
-                        return Ok(g.batcher.take().map(|batch| (batch, g)));
-                    }
-                    continue;
-                }
-            };
-            if g.batcher.is_full(row.doc.len()) {
-                g.held = Some(row);
-                return Ok(g.batcher.take().map(|batch| (batch, g)));
+            if waiting.peek().is_none() {
+                waiting = rows.next_batch().await?.into_iter().peekable();
             }
-            g.batcher.add(row);
+            match waiting.next_if(|row| !batcher.is_full(row.doc.len())) {
+                Some(row) => batcher.add(row),
+                None => return Ok(batcher.take().map(|batch| (batch, (rows, waiting, batcher)))),
+            }
         }
     })
 }

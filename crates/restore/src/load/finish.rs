@@ -10,7 +10,7 @@ use super::target::{code, error_code, majority};
 use super::{Load, LoadFault};
 use crate::accounts::is_given;
 use crate::naming::{Item, Kind};
-use crate::source::{SourceFault, all_documents};
+use crate::source::all_documents;
 use crate::timeseries;
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
@@ -158,12 +158,5 @@ impl Load<'_> {
             let why = "the target's definition differs from the backup's".to_owned();
             self.ledger.leave_out(format!("{} of {of}", changed.join(", ")), why);
         }
-    }
-}
-
-pub(super) fn unusable(to: &Namespace, fault: &bson::error::Error) -> SourceFault {
-    SourceFault::Document {
-        namespace: to.clone(),
-        detail: fault.to_string(),
     }
 }

@@ -165,8 +165,6 @@ pub struct Loaded {
 /// One restored and verified collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedCollection {
-    /// Its name in the backup.
-    pub from: Namespace,
     /// Its name at the target.
     pub to: Namespace,
     /// Number of documents, as counted at the target.
@@ -413,10 +411,8 @@ impl Load<'_> {
                 continue;
             }
             let (documents, bytes) = self.ledger.stage(&item.to).map_or((0, 0), |s| s.amount());
-            let (from, to) = (item.from.clone(), item.to.clone());
             collections.push(LoadedCollection {
-                from,
-                to,
+                to: item.to.clone(),
                 documents,
                 bytes,
                 indexes: making.indexes.len() as u64,

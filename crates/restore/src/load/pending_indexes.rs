@@ -19,20 +19,16 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
         let name = item.to_data();
         let found = target.there(&name.db, &[&name.coll]).await?;
         if found.first().and_then(|one| one.uuid.clone()) != item.uuid().map(|uuid| uuid.to_string()) {
-            return Err(LoadFault::Unfit {
-                target: target.shown().to_owned(),
-                why: format!(
-                    "it lacks the restored {}; specify the server that runs on the directory",
-                    item.to
-                ),
-            });
+            return Err(target.unfit(format!(
+                "it lacks the restored {}; specify the server that runs on the directory",
+                item.to
+            )));
         }
     }
     if !about.sharded && !runs_on_written_directory(target).await? {
-        return Err(LoadFault::Unfit {
-            target: target.shown().to_owned(),
-            why: "it does not run on a restored directory, and may be the source; specify the new server".to_owned(),
-        });
+        return Err(
+            target.unfit("it does not run on a restored directory, and may be the source; specify the new server")
+        );
     }
     let mut left_out = Vec::new();
     for item in &chosen.items {

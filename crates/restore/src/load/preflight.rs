@@ -93,13 +93,10 @@ async fn spelt_otherwise(
             .iter()
             .find(|db| **db != there && db.to_lowercase() == there.to_lowercase());
         if let Some(db) = clash {
-            return Err(LoadFault::Unfit {
-                target: target.shown().to_owned(),
-                why: format!(
-                    "it has a database {there}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
-                     '{db}.*={there}.*', or under another name"
-                ),
-            });
+            return Err(target.unfit(format!(
+                "it has a database {there}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
+                 '{db}.*={there}.*', or under another name"
+            )));
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use super::rights::Rights;
 use super::target::TargetInfo;
 use super::{Cursor, LoadFault, Settings, Target};
 use crate::naming::{ASIDE, Chosen, Item, Kind};
-use crate::source::{Source, SourceFault};
+use crate::source::{Source, SourceFault, rows_by_name};
 
 /// What a target has and allows.
 pub(super) struct Survey {
@@ -44,8 +44,7 @@ impl Survey {
         let fcv = source_fcv(source).await?;
         let needed = fcv.as_deref().unwrap_or(&settings.source_version);
         if let Some(why) = check_target(&about, needed, chosen, settings) {
-            let target = target.shown().to_owned();
-            return Err(LoadFault::Unfit { target, why });
+            return Err(target.unfit(why));
         }
         let (databases, mut names) = (databases(chosen), BTreeSet::new());
         for db in &databases {
@@ -211,15 +210,10 @@ fn cluster_member(about: &TargetInfo) -> Option<String> {
 /// The feature compatibility version that the source had at the restored instant.
 pub(crate) async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceFault> {
     let name = Namespace::new("admin", "system.version");
-    let Some(collection) = source.collections().into_iter().find(|c| c.namespace == name) else {
+    let Some(mut rows) = rows_by_name(source, &name).await? else {
         return Ok(None);
     };
-    let mut rows = source.rows(collection.uuid, None).await?;
-    loop {
-        let batch = rows.next_batch().await?;
-        if batch.is_empty() {
-            return Ok(None);
-        }
+    while let batch @ [_, ..] = &rows.next_batch().await?[..] {
         for row in batch {
             let Ok(document) = RawDocument::from_bytes(&row.doc) else {
                 continue;
@@ -232,6 +226,7 @@ pub(crate) async fn source_fcv(source: &dyn Source) -> Result<Option<String>, So
             }
         }
     }
+    Ok(None)
 }
 
 #[cfg(test)]

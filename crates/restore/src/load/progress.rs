@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_model::Namespace;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Cursor, LoadFault, Observer, Stage, Step};
@@ -40,42 +40,38 @@ impl<'a> ProgressStore<'a> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub fn step(&self, step: Step) {
-        self.lock().step = step;
+        self.state.lock().step = step;
         self.report();
     }
 
     pub fn add_remark(&self, remark: String) {
-        self.lock().remarks.push(remark);
+        self.state.lock().remarks.push(remark);
     }
 
     pub fn remarks(&self) -> Vec<String> {
-        self.lock().remarks.clone()
+        self.state.lock().remarks.clone()
     }
 
     /// Records that the target refused something. A resumed load does not try it again.
     pub fn leave_out(&self, what: String, why: String) {
         tracing::warn!(what, why, "left out of a restore");
-        self.lock().cursor.leave_out(what, why);
+        self.state.lock().cursor.leave_out(what, why);
     }
 
     pub fn is_left_out(&self, what: &str) -> bool {
-        self.lock().cursor.left_out().contains_key(what)
+        self.state.lock().cursor.left_out().contains_key(what)
     }
 
     /// Whether the target refused options of a collection.
     pub fn lacks_options(&self, to: &Namespace) -> bool {
-        let (state, end) = (self.lock(), format!(" of {to}"));
+        let (state, end) = (self.state.lock(), format!(" of {to}"));
         let mut all = state.cursor.left_out().keys();
         all.any(|what| what.ends_with(&end) && !what.contains("index "))
     }
 
     pub fn left_out(&self) -> Vec<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut left_out: Vec<_> = state.cursor.left_out().iter().collect();
         // Whole collections and views first, because only the beginning of a long list is stored.
         left_out.sort_by_key(|(what, _)| !state.cursor.has(what));
@@ -86,12 +82,12 @@ impl<'a> ProgressStore<'a> {
     }
 
     pub fn stage(&self, to: &Namespace) -> Option<Stage> {
-        self.lock().cursor.stage(to).cloned()
+        self.state.lock().cursor.stage(to).cloned()
     }
 
     /// Records a stage, and saves the cursor only if that is due. After an interruption some work is thus repeated.
     pub async fn advance(&self, to: &Namespace, stage: Stage) -> Result<(), LoadFault> {
-        self.lock().cursor.set(to, stage);
+        self.state.lock().cursor.set(to, stage);
         self.report();
         let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= INTERVAL);
         if due { self.persist().await } else { Ok(()) }
@@ -99,7 +95,7 @@ impl<'a> ProgressStore<'a> {
 
     pub async fn persist(&self) -> Result<(), LoadFault> {
         let mut kept = self.last_saved.lock().await;
-        let cursor = self.lock().cursor.clone();
+        let cursor = self.state.lock().cursor.clone();
         self.observer.persist(&cursor).await.map_err(LoadFault::Keep)?;
         *kept = Instant::now();
         Ok(())
@@ -115,7 +111,7 @@ impl<'a> ProgressStore<'a> {
 
     fn report(&self) {
         let (step, (documents, bytes)) = {
-            let state = self.lock();
+            let state = self.state.lock();
             (state.step, state.cursor.amount())
         };
         self.observer.progress(step, documents, bytes);

@@ -93,10 +93,7 @@ pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Do
     let Some(found) = source.collections().into_iter().find(|one| one.namespace == *name) else {
         return Ok(Vec::new());
     };
-    let damaged = |detail| SourceFault::Document {
-        namespace: name.clone(),
-        detail,
-    };
+    let damaged = |detail: String| SourceFault::malformed(name, detail);
     let all = all_documents(source, found.uuid).await?;
     all.iter()
         .map(|row| definitions::decode(row).map_err(damaged))

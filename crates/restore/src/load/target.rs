@@ -238,6 +238,13 @@ impl Target {
         })
     }
 
+    pub(crate) fn unfit(&self, why: impl Into<String>) -> LoadFault {
+        LoadFault::Unfit {
+            target: self.shown.clone(),
+            why: why.into(),
+        }
+    }
+
     /// A fault that resuming the load can cure.
     pub(super) fn interrupted(&self, detail: &str) -> LoadFault {
         LoadFault::Unreachable {
@@ -502,7 +509,8 @@ impl ExistingItem {
     }
 }
 
-pub(super) fn first_batch(reply: &Document) -> impl Iterator<Item = &Document> {
+/// The documents of a cursor's first batch.
+pub(crate) fn first_batch(reply: &Document) -> impl Iterator<Item = &Document> {
     let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
     batch.into_iter().flatten().filter_map(Bson::as_document)
 }

@@ -1,6 +1,6 @@
 //! Builds instants from a head and an oplog in memory.
 
-use bson::{Binary, doc, spec::BinarySubtype};
+use bson::{Uuid, doc};
 use headwater_head::Begin;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId};
 use headwater_protocol::frame::{self, Frame, FrameKind};
@@ -23,10 +23,7 @@ fn raw(document: &Document) -> Bytes {
 const UUID: CollectionUuid = CollectionUuid([7; 16]);
 
 fn entry(n: u32, op: &str, o: Document) -> Bytes {
-    let uuid = Binary {
-        subtype: BinarySubtype::Uuid,
-        bytes: UUID.0.to_vec(),
-    };
+    let uuid = Uuid::from_bytes(UUID.0);
     let ns = if op == "c" { "shop.$cmd" } else { "shop.c" };
     let ts = bson::Timestamp::from(at(n).ts);
     raw(&doc! { "op": op, "ns": ns, "ui": uuid, "o": o, "ts": ts, "t": 1_i64, "v": 2_i64 })
@@ -34,14 +31,6 @@ fn entry(n: u32, op: &str, o: Document) -> Bytes {
 
 fn set() -> ReplicaSetId {
     ReplicaSetId::new(DeploymentName::new("shop").unwrap(), "rs0").unwrap()
-}
-
-fn run<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap()
-        .block_on(future)
 }
 
 struct Backup {
@@ -122,7 +111,10 @@ impl Backup {
 }
 
 async fn numbers(source: &PointInTimeData, after: Option<Bytes>) -> Vec<i64> {
-    let mut rows = source.rows(UUID, after).await.unwrap();
+    numbers_in(source.rows(UUID, after).await.unwrap()).await
+}
+
+async fn numbers_in(mut rows: Box<dyn Rows + '_>) -> Vec<i64> {
     let mut numbers = Vec::new();
     loop {
         let batch = rows.next_batch().await.unwrap();
@@ -137,183 +129,154 @@ async fn numbers(source: &PointInTimeData, after: Option<Bytes>) -> Vec<i64> {
     }
 }
 
-#[test]
-fn an_instant_shows_everything_up_to_and_including_its_entry() {
-    run(async {
-        let backup = backup(doc! {}).await;
-        for (until, last) in [
-            (Ts::new(5, 1), 5),
-            (Ts::new(6, 0), 5),
-            (Ts::new(6, 1), 6),
-            (Ts::new(8, 1), 8),
-            (Ts::new(9, 1), 9),
-            (Ts::new(13, u32::MAX), 13),
-            (Ts::new(20, 1), 20),
-        ] {
-            let source = backup.at(until).await.unwrap();
-            assert_eq!(source.at(), at(last), "{until}");
-            let expected: Vec<_> = (2..=i64::from(last)).rev().collect();
-            assert_eq!(numbers(&source, None).await, expected, "{until}");
-        }
-    });
+#[tokio::test]
+async fn an_instant_shows_everything_up_to_and_including_its_entry() {
+    let backup = backup(doc! {}).await;
+    for (until, last) in [
+        (Ts::new(5, 1), 5),
+        (Ts::new(6, 0), 5),
+        (Ts::new(6, 1), 6),
+        (Ts::new(8, 1), 8),
+        (Ts::new(9, 1), 9),
+        (Ts::new(13, u32::MAX), 13),
+        (Ts::new(20, 1), 20),
+    ] {
+        let source = backup.at(until).await.unwrap();
+        assert_eq!(source.at(), at(last), "{until}");
+        let expected: Vec<_> = (2..=i64::from(last)).rev().collect();
+        assert_eq!(numbers(&source, None).await, expected, "{until}");
+    }
 }
 
-#[test]
-fn an_outline_has_names_and_counts_of_the_instant_and_no_documents() {
-    run(async {
-        let backup = backup(doc! {}).await;
-        for (until, documents) in [(5, 4), (6, 5), (20, 19)] {
-            let outline = backup.part(Ts::new(until, 1), Prepared::AtEntry, Extent::outline());
-            let outline = outline.await.unwrap();
-            let whole = backup.at(Ts::new(until, 1)).await.unwrap();
-            assert_eq!(outline.collections(), whole.collections(), "{until}");
-            let counted: Vec<_> = outline
-                .collections()
-                .iter()
-                .map(|c| (c.documents, c.is_estimate))
-                .collect();
-            assert_eq!(counted, [(documents, false)], "{until}");
-            let refused = match outline.rows(UUID, None).await {
-                Ok(mut rows) => rows.next_batch().await.err(),
-                Err(fault) => Some(fault),
-            };
-            assert!(matches!(refused, Some(SourceFault::Backup(_))), "{refused:?}");
-            let wanted = Extent::Only([UUID].into());
-            let part = backup.part(Ts::new(until, 1), Prepared::AtEntry, wanted).await.unwrap();
-            assert_eq!(numbers(&part, None).await, numbers(&whole, None).await, "{until}");
-        }
-    });
-}
-
-#[test]
-fn what_the_stores_cannot_give_is_refused() {
-    run(async {
-        let backup = backup(doc! {}).await;
-        assert!(matches!(
-            backup.at(Ts::new(20, 2)).await,
-            Err(MaterializeFault::OplogEnds { .. })
-        ));
-        assert!(matches!(
-            backup.at(Ts::new(5, 0)).await,
-            Err(MaterializeFault::ImageTooNew { .. })
-        ));
-        let image = Image {
-            consistent_from: Some(at(6)),
-            ..backup.image.clone()
+#[tokio::test]
+async fn an_outline_has_names_and_counts_of_the_instant_and_no_documents() {
+    let backup = backup(doc! {}).await;
+    for (until, documents) in [(5, 4), (6, 5), (20, 19)] {
+        let outline = backup.part(Ts::new(until, 1), Prepared::AtEntry, Extent::outline());
+        let outline = outline.await.unwrap();
+        let whole = backup.at(Ts::new(until, 1)).await.unwrap();
+        assert_eq!(outline.collections(), whole.collections(), "{until}");
+        let counted: Vec<_> = outline
+            .collections()
+            .iter()
+            .map(|c| (c.documents, c.is_estimate))
+            .collect();
+        assert_eq!(counted, [(documents, false)], "{until}");
+        let refused = match outline.rows(UUID, None).await {
+            Ok(mut rows) => rows.next_batch().await.err(),
+            Err(fault) => Some(fault),
         };
-        let torn = Backup { image, ..backup };
-        assert!(matches!(
-            torn.at(Ts::new(9, 1)).await,
-            Err(MaterializeFault::Inconsistent(_))
-        ));
-    });
+        assert!(matches!(refused, Some(SourceFault::Backup(_))), "{refused:?}");
+        let wanted = Extent::Only([UUID].into());
+        let part = backup.part(Ts::new(until, 1), Prepared::AtEntry, wanted).await.unwrap();
+        assert_eq!(numbers(&part, None).await, numbers(&whole, None).await, "{until}");
+    }
 }
 
-#[test]
-fn what_is_prepared_is_undecided_from_its_entry_on_until_its_commit_is_stored() {
-    run(async {
-        let backup = backup(doc! {}).await;
-        let of_transaction = |n: u32, previous: u32, o: Document| {
-            let before = match previous {
-                0 => doc! { "ts": bson::Timestamp { time: 0, increment: 0 }, "t": -1_i64 },
-                _ => doc! { "ts": bson::Timestamp::from(at(previous).ts), "t": 1_i64 },
-            };
-            let mut all: Document = bson::deserialize_from_slice(&entry(n, "c", o)).unwrap();
-            all.extend(doc! { "lsid": { "id": 1 }, "txnNumber": 1_i64, "prevOpTime": before });
-            (n, raw(&all))
-        };
-        let uuid = Binary {
-            subtype: BinarySubtype::Uuid,
-            bytes: UUID.0.to_vec(),
-        };
-        let insert = doc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 22, "n": 22_i64 } };
-        let prepare = of_transaction(22, 0, doc! { "applyOps": [insert], "prepare": true });
-        let later = (25, entry(25, "i", doc! { "_id": 25, "n": 25_i64 }));
-        append(&backup.oplog, &[prepare, later]).await;
-        let undecided = async |until: Ts| {
-            let made = backup.made(until, Prepared::AtCommitTime).await.unwrap();
-            made.undecided()
-        };
-        let open = Some(Undecided {
-            count: 1,
-            from: Ts::new(22, 1),
-        });
-        for (until, want) in [
-            (Ts::new(20, 1), None),
-            (Ts::new(22, 0), None),
-            (Ts::new(22, 1), open),
-            (Ts::new(25, 1), open),
-        ] {
-            assert_eq!(undecided(until).await, want, "{until}");
-        }
-        let made = backup.made(Ts::new(25, 1), Prepared::AtEntry).await.unwrap();
-        assert_eq!(made.undecided(), None);
-        let time = bson::Timestamp::from(Ts::new(24, 1));
-        let commit = doc! { "commitTransaction": 1, "commitTimestamp": time };
-        append(&backup.oplog, &[of_transaction(30, 22, commit)]).await;
-        assert_eq!(undecided(Ts::new(25, 1)).await, None);
-    });
+#[tokio::test]
+async fn what_the_stores_cannot_give_is_refused() {
+    let backup = backup(doc! {}).await;
+    assert!(matches!(
+        backup.at(Ts::new(20, 2)).await,
+        Err(MaterializeFault::OplogEnds { .. })
+    ));
+    assert!(matches!(
+        backup.at(Ts::new(5, 0)).await,
+        Err(MaterializeFault::ImageTooNew { .. })
+    ));
+    let image = Image {
+        consistent_from: Some(at(6)),
+        ..backup.image.clone()
+    };
+    let torn = Backup { image, ..backup };
+    assert!(matches!(
+        torn.at(Ts::new(9, 1)).await,
+        Err(MaterializeFault::Inconsistent(_))
+    ));
 }
 
-#[test]
-fn nothing_is_written_into_the_repository() {
-    run(async {
-        let repository = Arc::new(MemoryBlocks::new());
-        let backup = backup(doc! {}).await;
-        let before = repository.len();
-        let scratch = Arc::new(MemoryBlocks::new());
-        let overlay = Overlay {
-            repository: repository.clone(),
-            scratch: scratch.clone(),
+#[tokio::test]
+async fn what_is_prepared_is_undecided_from_its_entry_on_until_its_commit_is_stored() {
+    let backup = backup(doc! {}).await;
+    let of_transaction = |n: u32, previous: u32, o: Document| {
+        let before = match previous {
+            0 => doc! { "ts": bson::Timestamp { time: 0, increment: 0 }, "t": -1_i64 },
+            _ => doc! { "ts": bson::Timestamp::from(at(previous).ts), "t": 1_i64 },
         };
-        let id = overlay.put(Bytes::from_static(b"x")).await.unwrap();
-        assert_eq!((repository.len(), scratch.len()), (before, 1));
-        assert_eq!(&overlay.get(id).await.unwrap()[..], b"x");
-        drop(backup);
+        let mut all: Document = bson::deserialize_from_slice(&entry(n, "c", o)).unwrap();
+        all.extend(doc! { "lsid": { "id": 1 }, "txnNumber": 1_i64, "prevOpTime": before });
+        (n, raw(&all))
+    };
+    let uuid = Uuid::from_bytes(UUID.0);
+    let insert = doc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 22, "n": 22_i64 } };
+    let prepare = of_transaction(22, 0, doc! { "applyOps": [insert], "prepare": true });
+    let later = (25, entry(25, "i", doc! { "_id": 25, "n": 25_i64 }));
+    append(&backup.oplog, &[prepare, later]).await;
+    let undecided = async |until: Ts| {
+        let made = backup.made(until, Prepared::AtCommitTime).await.unwrap();
+        made.undecided()
+    };
+    let open = Some(Undecided {
+        count: 1,
+        from: Ts::new(22, 1),
     });
+    for (until, want) in [
+        (Ts::new(20, 1), None),
+        (Ts::new(22, 0), None),
+        (Ts::new(22, 1), open),
+        (Ts::new(25, 1), open),
+    ] {
+        assert_eq!(undecided(until).await, want, "{until}");
+    }
+    let made = backup.made(Ts::new(25, 1), Prepared::AtEntry).await.unwrap();
+    assert_eq!(made.undecided(), None);
+    let time = bson::Timestamp::from(Ts::new(24, 1));
+    let commit = doc! { "commitTransaction": 1, "commitTimestamp": time };
+    append(&backup.oplog, &[of_transaction(30, 22, commit)]).await;
+    assert_eq!(undecided(Ts::new(25, 1)).await, None);
 }
 
-#[test]
-fn rows_go_on_after_a_key() {
-    run(async {
-        for (options, expected) in [
-            (doc! {}, (2..=17).rev().collect::<Vec<i64>>()),
-            (doc! { "capped": true, "size": 65536 }, (5..=20).collect()),
-        ] {
-            let source = backup(options).await.at(Ts::new(20, 1)).await.unwrap();
-            let first = source.rows(UUID, None).await.unwrap().next_batch().await.unwrap();
-            assert_eq!(numbers(&source, Some(first[2].key.clone())).await, expected);
-        }
-    });
+#[tokio::test]
+async fn nothing_is_written_into_the_repository() {
+    let repository = Arc::new(MemoryBlocks::new());
+    let backup = backup(doc! {}).await;
+    let before = repository.len();
+    let scratch = Arc::new(MemoryBlocks::new());
+    let overlay = Overlay {
+        repository: repository.clone(),
+        scratch: scratch.clone(),
+    };
+    let id = overlay.put(Bytes::from_static(b"x")).await.unwrap();
+    assert_eq!((repository.len(), scratch.len()), (before, 1));
+    assert_eq!(&overlay.get(id).await.unwrap()[..], b"x");
+    drop(backup);
 }
 
-#[test]
-fn a_capped_collection_comes_in_the_order_of_insertion_however_little_memory_there_is() {
-    run(async {
-        let source = backup(doc! { "capped": true, "size": 65536 })
-            .await
-            .at(Ts::new(20, 1))
-            .await
-            .unwrap();
-        let expected: Vec<i64> = (2..=20).collect();
-        assert_eq!(numbers(&source, None).await, expected);
-        for budget in [1, 100, 1000] {
-            let mut rows = CappedRows::new(&source.head, UUID, None).with_budget(budget);
-            let mut got = Vec::new();
-            loop {
-                let batch = rows.next_batch().await.unwrap();
-                if batch.is_empty() {
-                    break;
-                }
-                got.extend(
-                    batch
-                        .iter()
-                        .map(|r| bson::RawDocument::from_bytes(&r.doc).unwrap().get_i64("n").unwrap()),
-                );
-            }
-            assert_eq!(got, expected, "budget {budget}");
-        }
-    });
+#[tokio::test]
+async fn rows_go_on_after_a_key() {
+    for (options, expected) in [
+        (doc! {}, (2..=17).rev().collect::<Vec<i64>>()),
+        (doc! { "capped": true, "size": 65536 }, (5..=20).collect()),
+    ] {
+        let source = backup(options).await.at(Ts::new(20, 1)).await.unwrap();
+        let first = source.rows(UUID, None).await.unwrap().next_batch().await.unwrap();
+        assert_eq!(numbers(&source, Some(first[2].key.clone())).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_capped_collection_comes_in_the_order_of_insertion_however_little_memory_there_is() {
+    let source = backup(doc! { "capped": true, "size": 65536 })
+        .await
+        .at(Ts::new(20, 1))
+        .await
+        .unwrap();
+    let expected: Vec<i64> = (2..=20).collect();
+    assert_eq!(numbers(&source, None).await, expected);
+    for budget in [1, 100, 1000] {
+        let rows = CappedRows::new(&source.head, UUID, None).with_budget(budget);
+        assert_eq!(numbers_in(Box::new(rows)).await, expected, "budget {budget}");
+    }
 }
 
 #[test]
@@ -362,43 +325,39 @@ fn key(id: i32) -> DocumentKey {
     DocumentKey::of_document(&raw(&doc! { "_id": id })).unwrap()
 }
 
-#[test]
-fn a_replay_of_one_key_gives_the_document_of_a_whole_replay() {
-    run(async {
-        let backup = with_changes().await;
-        for until in (100..=320).step_by(5).flat_map(|n| [Ts::new(n, 0), Ts::new(n, 1)]) {
-            let whole = backup.at(until).await.unwrap();
-            for key in [-2, -9, -20, 1].map(key) {
-                let keys = BTreeSet::from([key.clone()]);
-                let skips = select(&backup.oplog, at(5), until, &keys).await.unwrap().skips;
-                let one = backup
-                    .part(until, Prepared::AtEntry, Extent::Keys(keys, skips))
-                    .await
-                    .unwrap();
-                let shown = async |data: &PointInTimeData| {
-                    (
-                        data.collections[0].namespace.clone(),
-                        data.head.get(UUID, &key).await.unwrap(),
-                    )
-                };
-                assert_eq!(shown(&one).await, shown(&whole).await, "{key:?} at {until}");
-            }
+#[tokio::test]
+async fn a_replay_of_one_key_gives_the_document_of_a_whole_replay() {
+    let backup = with_changes().await;
+    for until in (100..=320).step_by(5).flat_map(|n| [Ts::new(n, 0), Ts::new(n, 1)]) {
+        let whole = backup.at(until).await.unwrap();
+        for key in [-2, -9, -20, 1].map(key) {
+            let keys = BTreeSet::from([key.clone()]);
+            let skips = select(&backup.oplog, at(5), until, &keys).await.unwrap().skips;
+            let one = backup
+                .part(until, Prepared::AtEntry, Extent::Keys(keys, skips))
+                .await
+                .unwrap();
+            let shown = async |data: &PointInTimeData| {
+                (
+                    data.collections[0].namespace.clone(),
+                    data.head.get(UUID, &key).await.unwrap(),
+                )
+            };
+            assert_eq!(shown(&one).await, shown(&whole).await, "{key:?} at {until}");
         }
-    });
+    }
 }
 
-#[test]
-fn a_replay_of_one_key_reads_its_slices_commands_and_segments_without_an_index() {
-    run(async {
-        let oplog = with_changes().await.oplog;
-        let selection = select(&oplog, at(100), at(320).ts, &[key(-2)].into()).await.unwrap();
-        assert_eq!(selection.unindexed, 1);
-        let (mut reader, mut read) = (oplog.read(at(100)).skipping(selection.skips), Vec::new());
-        while let Some(slice) = reader.next().await.unwrap() {
-            read.push(slice.header.last.ts.seconds());
-        }
-        let is_needed = |n: &u32| *n < 120 || n.is_multiple_of(19) || [160, 320].contains(n);
-        assert_eq!(read, (101..=320).filter(is_needed).collect::<Vec<_>>());
-        assert_eq!(oplog.verify().await.unwrap().broken, None);
-    });
+#[tokio::test]
+async fn a_replay_of_one_key_reads_its_slices_commands_and_segments_without_an_index() {
+    let oplog = with_changes().await.oplog;
+    let selection = select(&oplog, at(100), at(320).ts, &[key(-2)].into()).await.unwrap();
+    assert_eq!(selection.unindexed, 1);
+    let (mut reader, mut read) = (oplog.read(at(100)).skipping(selection.skips), Vec::new());
+    while let Some(slice) = reader.next().await.unwrap() {
+        read.push(slice.header.last.ts.seconds());
+    }
+    let is_needed = |n: &u32| *n < 120 || n.is_multiple_of(19) || [160, 320].contains(n);
+    assert_eq!(read, (101..=320).filter(is_needed).collect::<Vec<_>>());
+    assert_eq!(oplog.verify().await.unwrap().broken, None);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bson::Bson;
 use headwater_model::{CollectionUuid, Namespace};
 
 use super::{ASIDE, Accounts, BUCKETS, NamingFault, Selection, needs, view};
@@ -67,6 +68,17 @@ pub struct AccountScope {
 }
 
 impl Item {
+    /// An item that keeps its name.
+    pub(crate) fn new(name: Namespace, kind: Kind, data: Option<PointInTimeCollection>) -> Item {
+        Item {
+            from: name.clone(),
+            to: name,
+            kind,
+            data,
+            scope: None,
+        }
+    }
+
     /// The collection that gets the documents in a dump, and at a target that stores buckets apart.
     pub fn to_data(&self) -> Namespace {
         self.data_of(&self.to)
@@ -87,24 +99,18 @@ impl Item {
 
     /// Whether the server checks each document that is written into it, other than the buckets of a series.
     pub(crate) fn is_validated(&self) -> bool {
-        let validator = self
-            .data
-            .as_ref()
-            .and_then(|data| data.options.get_document("validator").ok());
         // A validator that is no plain document has names that are not UTF-8, and is not empty either.
-        let has_one = self
-            .data
-            .as_ref()
-            .is_some_and(|data| data.options.contains_key("validator"));
-        self.kind == Kind::Collection && has_one && validator.is_none_or(|rules| !rules.is_empty())
-            || self.is_encrypted()
+        let has_rules = |validator: &Bson| validator.as_document().is_none_or(|rules| !rules.is_empty());
+        self.kind == Kind::Collection && self.option("validator").is_some_and(has_rules) || self.is_encrypted()
     }
 
     /// Whether it is a collection with Queryable Encryption.
     pub(crate) fn is_encrypted(&self) -> bool {
-        self.data
-            .as_ref()
-            .is_some_and(|data| data.options.contains_key(needs::ENCRYPTED))
+        self.option(needs::ENCRYPTED).is_some()
+    }
+
+    pub(super) fn option(&self, name: &str) -> Option<&Bson> {
+        self.data.as_ref()?.options.get(name)
     }
 
     /// The UUID of the collection with its documents in the backup.
@@ -237,19 +243,7 @@ fn offered(
     views: Vec<PointInTimeView>,
     selection: &Selection,
 ) -> (BTreeMap<Namespace, Item>, Vec<String>) {
-    let entry = |from: Namespace, kind, data| {
-        let (to, scope) = (from.clone(), None);
-        (
-            from.clone(),
-            Item {
-                from,
-                to,
-                kind,
-                data,
-                scope,
-            },
-        )
-    };
+    let entry = |name: Namespace, kind, data| (name.clone(), Item::new(name, kind, data));
     let stored = |collection| Some(entry(seen_name(&collection), role(&collection)?, Some(collection)));
     let mut offered: BTreeMap<_, _> = collections.into_iter().filter_map(stored).collect();
     let mut left_out = Vec::new();
@@ -402,23 +396,9 @@ impl Item {
     /// An item without documents that keeps its name.
     pub(crate) fn example(name: &str, kind: Kind, options: bson::Document, indexes: Vec<bson::Document>) -> Item {
         let name = Namespace::parse(name).unwrap();
-        let data = PointInTimeCollection {
-            namespace: name.clone(),
-            uuid: CollectionUuid([1; 16]),
-            options,
-            indexes: indexes.into(),
-            documents: 0,
-            bytes: 0,
-            is_estimate: false,
-            is_partial: false,
-        };
-        Item {
-            from: name.clone(),
-            to: name,
-            data: (!matches!(kind, Kind::View(_))).then_some(data),
-            kind,
-            scope: None,
-        }
+        let data = PointInTimeCollection::empty(name.clone(), CollectionUuid([1; 16]), options, indexes);
+        let data = (!matches!(kind, Kind::View(_))).then_some(data);
+        Item::new(name, kind, data)
     }
 }
 

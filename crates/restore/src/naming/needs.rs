@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bson::Bson;
 use headwater_model::Namespace;
 
 use super::{Item, Kind, NamingFault, Selection, view};
@@ -55,10 +56,7 @@ pub(crate) fn parts(item: &Item) -> Vec<Namespace> {
 
 /// The state collections of an encrypted collection, each with its kind.
 fn states(item: &Item) -> Vec<(&'static str, String)> {
-    let fields = item
-        .data
-        .as_ref()
-        .and_then(|data| data.options.get_document(ENCRYPTED).ok());
+    let fields = item.option(ENCRYPTED).and_then(Bson::as_document);
     let named = |kind| Some((kind, fields?.get_str(format!("{kind}Collection")).ok()?.to_owned()));
     STATES.into_iter().filter_map(named).collect()
 }

@@ -44,7 +44,7 @@ impl<'a> ClusterLoad<'a> {
     }
 
     pub fn cursor_of(&self, shard: &str) -> Cursor {
-        self.lock().cursor.of_shard(shard)
+        self.state.lock().cursor.of_shard(shard)
     }
 
     pub fn step(&self, step: Step) {
@@ -58,30 +58,26 @@ impl<'a> ClusterLoad<'a> {
 
     async fn report(&self) -> Result<(), String> {
         let _one_after_the_other = self.keeps.lock().await;
-        let cursor = self.lock().cursor.clone();
+        let cursor = self.state.lock().cursor.clone();
         self.observer.persist(&cursor).await
     }
 
     fn amount(&self) -> (u64, u64) {
-        let state = self.lock();
+        let state = self.state.lock();
         let amounts = state.amounts.values();
         amounts.fold((0, 0), |(documents, bytes), (d, b)| (documents + d, bytes + b))
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
 #[async_trait]
 impl Observer for ShardObserver<'_> {
     async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
-        self.cluster.lock().cursor.set_shard(&self.shard, cursor.clone());
+        self.cluster.state.lock().cursor.set_shard(&self.shard, cursor.clone());
         self.cluster.report().await
     }
 
     fn progress(&self, step: Step, documents: u64, bytes: u64) {
-        let mut state = self.cluster.lock();
+        let mut state = self.cluster.state.lock();
         state.amounts.insert(self.shard.clone(), (documents, bytes));
         drop(state);
         // Other shards are still being loaded when one is verified.

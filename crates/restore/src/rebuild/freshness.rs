@@ -6,6 +6,7 @@ use bson::{Bson, Document, doc};
 use headwater_mongo::shard_identity;
 
 use crate::load::features::{Release, release};
+use crate::load::target::first_batch;
 use crate::load::{LoadFault, Target};
 
 /// What a target reports about itself.
@@ -66,8 +67,7 @@ impl Member {
         let shards = target
             .run("config", &doc! { "find": "shards", "batchSize": 1000 })
             .await?;
-        let shards = batch(&shards)
-            .iter()
+        let shards = first_batch(&shards)
             .filter_map(|shard| shard.get_str("_id").map(str::to_owned).ok())
             .collect();
         // A server refuses the command if it knows none of the parameters, so one is named that every server has.
@@ -174,18 +174,6 @@ pub(super) async fn set_compatibility(target: &Target, member: &Member, fcv: Opt
         command.insert("confirm", true);
     }
     target.run("admin", &command).await.map(drop)
-}
-
-/// The documents of a cursor's first batch.
-pub(super) fn batch(reply: &Document) -> Vec<&Document> {
-    let cursor = reply.get_document("cursor");
-    let batch = cursor.and_then(|cursor| cursor.get_array("firstBatch"));
-    batch.into_iter().flatten().filter_map(Bson::as_document).collect()
-}
-
-/// The first document of a cursor's first batch.
-pub(super) fn first(reply: &Document) -> Option<&Document> {
-    batch(reply).into_iter().next()
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use headwater_model::ids::CONFIG_SHARD;
 use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::server_settings::copy_parameters;
-use crate::load::target::majority;
+use crate::load::target::{first_batch, majority};
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
 use crate::naming::Chosen;
 use crate::routing::Owned;
@@ -201,10 +201,12 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
         .config
         .run("config", &doc! { "find": "version", "limit": 1 })
         .await?;
-    let cluster_id = freshness::first(&version).and_then(|version| version.get("clusterId").cloned());
-    let cluster_id = cluster_id.ok_or_else(|| LoadFault::Unfit {
-        target: new.config.shown().to_owned(),
-        why: "it has no cluster id yet: wait a moment after the election of its primary".to_owned(),
+    let cluster_id = first_batch(&version)
+        .next()
+        .and_then(|version| version.get("clusterId").cloned());
+    let cluster_id = cluster_id.ok_or_else(|| {
+        new.config
+            .unfit("it has no cluster id yet: wait a moment after the election of its primary")
     })?;
     Ok(Members {
         cluster_id,
@@ -224,12 +226,7 @@ fn pairs<'a>(
 }
 
 fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadFault> {
-    why.map_or(Ok(()), |why| {
-        Err(LoadFault::Unfit {
-            target: target.shown().to_owned(),
-            why,
-        })
-    })
+    why.map_or(Ok(()), |why| Err(target.unfit(why)))
 }
 
 /// Writes the identity of each shard, which makes it join the cluster.
@@ -277,9 +274,8 @@ async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
         .config
         .run("config", &doc! { "find": "shards", "batchSize": 1000 })
         .await?;
-    let known = freshness::batch(&shards);
     let is_known = |(name, member): (&String, &Member)| {
-        known.iter().any(|shard| {
+        first_batch(&shards).any(|shard| {
             shard.get_str("_id").is_ok_and(|id| id == name)
                 && shard
                     .get_str("host")

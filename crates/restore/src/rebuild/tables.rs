@@ -68,10 +68,7 @@ impl Rows for TableRows<'_> {
                 self.parts.pop();
             }
             let takes = |name: &Namespace| held.map_or(!self.catalog.held.contains_key(name), |held| name == held);
-            let damaged = |detail: String| SourceFault::Document {
-                namespace: self.namespace.clone(),
-                detail,
-            };
+            let damaged = |detail: String| SourceFault::malformed(&self.namespace, detail);
             for row in batch {
                 let document = definitions::decode(&row.doc).map_err(damaged)?;
                 if let Some(document) = self.change.changed(&self.namespace.coll, document, &takes) {

@@ -26,7 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bson::{Bson, Document};
-use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::raw::BsonFault;
 use headwater_protocol::agent::Refusal;
@@ -167,8 +166,7 @@ impl Routing {
             let primary = text(&database, "primary", "config.databases")?;
             routing.databases.insert(name, primary);
         }
-        let mut shards = BTreeSet::new();
-        let mut chunks = chunks(config, &mut shards).await?;
+        let mut chunks = chunks(config).await?;
         for collection in documents(config, "collections").await? {
             if collection.get_bool("dropped").unwrap_or(false) {
                 continue;
@@ -255,8 +253,8 @@ fn identity(value: &Bson) -> String {
 type Chunks = BTreeMap<String, Vec<(Vec<u8>, Arc<str>)>>;
 
 /// The lower bounds and owners of all chunks, by collection.
-async fn chunks(config: &(impl Source + ?Sized), shards: &mut BTreeSet<Arc<str>>) -> Result<Chunks, RoutingFault> {
-    let mut chunks = Chunks::new();
+async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingFault> {
+    let (mut chunks, mut shards) = (Chunks::new(), BTreeSet::<Arc<str>>::new());
     let mut count = 0;
     each(config, "chunks", |chunk| {
         count += 1;
@@ -307,22 +305,12 @@ async fn each(
     let Some(mut rows) = rows_by_name(config, &namespace).await? else {
         return Ok(());
     };
-    loop {
-        let batch = rows.next_batch().await?;
-        if batch.is_empty() {
-            return Ok(());
-        }
+    while let batch @ [_, ..] = &rows.next_batch().await?[..] {
         for row in batch {
-            take(read(&row.doc, &namespace)?)?;
+            take(definitions::decode(&row.doc).map_err(|e| SourceFault::malformed(&namespace, e))?)?;
         }
     }
-}
-
-fn read(document: &Bytes, namespace: &Namespace) -> Result<Document, SourceFault> {
-    definitions::decode(document).map_err(|detail| SourceFault::Document {
-        namespace: namespace.clone(),
-        detail,
-    })
+    Ok(())
 }
 
 #[cfg(test)]

@@ -107,12 +107,10 @@ impl Rows for OwnedRows<'_> {
             if batch.is_empty() {
                 return Ok(batch);
             }
+            let malformed = |e| SourceFault::malformed(&self.part.collection.namespace, e);
             let mut own = Vec::with_capacity(batch.len());
             for row in batch {
-                let owner = self.table.owner(&row.doc).map_err(|e| SourceFault::Document {
-                    namespace: self.part.collection.namespace.clone(),
-                    detail: e.to_string(),
-                })?;
+                let owner = self.table.owner(&row.doc).map_err(malformed)?;
                 if owner == Some(&self.part.shard) {
                     own.push(row);
                 }

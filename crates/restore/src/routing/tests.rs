@@ -1,37 +1,26 @@
+use bson::doc;
 use bson::oid::ObjectId;
-use bson::spec::BinarySubtype;
-use bson::{Binary, doc};
+use bytes::Bytes;
 use futures::executor::block_on;
 
 use super::catalog::{Catalog, Part, bindings, deleted_rows};
 use super::history::{Change, Step, Watched, key_of};
 use super::operations::Operation;
 use super::*;
-use crate::source::{InMemoryCollections, PointInTimeCollection};
+use crate::source::{InMemoryCollections, PointInTimeCollection, all_documents};
 
 fn raw(document: &Document) -> Bytes {
     bson::serialize_to_vec(document).unwrap().into()
 }
 
 fn held(held: InMemoryCollections, namespace: &str, uuid: u8, documents: &[Document]) -> InMemoryCollections {
-    let collection = PointInTimeCollection {
-        namespace: Namespace::parse(namespace).unwrap(),
-        uuid: CollectionUuid([uuid; 16]),
-        options: doc! {},
-        indexes: vec![doc! { "name": "_id_" }].into(),
-        documents: 0,
-        bytes: 0,
-        is_estimate: false,
-        is_partial: false,
-    };
+    let (name, indexes) = (Namespace::parse(namespace).unwrap(), vec![doc! { "name": "_id_" }]);
+    let collection = PointInTimeCollection::empty(name, CollectionUuid([uuid; 16]), doc! {}, indexes);
     held.with(collection, documents.iter().map(raw).collect())
 }
 
 fn uuid(n: u8) -> Bson {
-    Bson::Binary(Binary {
-        subtype: BinarySubtype::Uuid,
-        bytes: vec![n; 16],
-    })
+    bson::Uuid::from_bytes([n; 16]).into()
 }
 
 /// The primary shard of `d` is sh0. `d.c` is sharded by `k`: values below 0 are on sh0, all others on sh1.
@@ -142,16 +131,9 @@ fn ids(source: &dyn Source, namespace: &str) -> Vec<i32> {
         .collections()
         .into_iter()
         .find(|c| c.namespace.to_string() == namespace);
-    let mut ids = Vec::new();
-    let mut rows = block_on(source.rows(found.unwrap().uuid, None)).unwrap();
-    loop {
-        let batch = block_on(rows.next_batch()).unwrap();
-        if batch.is_empty() {
-            return ids;
-        }
-        let id = |row: &crate::source::Row| bson::RawDocument::from_bytes(&row.doc).unwrap().get_i32("_id").unwrap();
-        ids.extend(batch.iter().map(id));
-    }
+    let documents = block_on(all_documents(source, found.unwrap().uuid)).unwrap();
+    let id = |doc: &Bytes| bson::RawDocument::from_bytes(doc).unwrap().get_i32("_id").unwrap();
+    documents.iter().map(id).collect()
 }
 
 fn names(source: &dyn Source) -> Vec<String> {

@@ -4,17 +4,10 @@ use headwater_protocol::admin::Rename;
 use super::*;
 
 fn collection(name: &str, options: Document) -> PointInTimeCollection {
-    let mut uuid = [0; 16];
-    uuid[..name.len().min(16)].copy_from_slice(&name.as_bytes()[..name.len().min(16)]);
     PointInTimeCollection {
-        namespace: Namespace::parse(name).unwrap(),
-        uuid: CollectionUuid(uuid),
-        options,
-        indexes: Default::default(),
         documents: 1,
         bytes: 10,
-        is_estimate: false,
-        is_partial: false,
+        ..PointInTimeCollection::example(name, options)
     }
 }
 

@@ -140,17 +140,7 @@ impl Action {
             Action::Create(data) | Action::Index(data) => (Kind::Collection, Some(data.clone())),
             Action::View(view) => (Kind::View(view.clone()), None),
         };
-        let plan = making(
-            &Item {
-                from: name.clone(),
-                to: name.clone(),
-                kind,
-                data,
-                scope: None,
-            },
-            name,
-            features,
-        );
+        let plan = making(&Item::new(name.clone(), kind, data), name, features);
         let command = match self {
             Action::Index(_) => doc! { "createIndexes": &name.coll, "indexes": plan.indexes },
             // The expiry is set at once, since `collMod` needs more than the role `readWrite`.
