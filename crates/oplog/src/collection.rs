@@ -8,7 +8,7 @@ mod series;
 
 use bytes::Bytes;
 
-use crate::raw::{self, BsonFault, Element, Writer, kind};
+use crate::raw::{self, BsonFault, Element, kind};
 
 pub use canonical::Canonical;
 pub use modify::{Modified, modified, with_pre_images};
@@ -31,43 +31,13 @@ pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<By
     if raw::find(options, "autoIndexId")?.is_some_and(|auto| !auto.is_true()) {
         return Ok(Vec::new());
     }
-    Ok(vec![id_index_v1()?])
+    Ok(vec![id_index_v1()])
 }
 
 /// `{v: 1, key: {_id: 1}, name: "_id_"}`, the index that an entry without `idIndex` implies.
-fn id_index_v1() -> Result<Bytes, BsonFault> {
-    let one = 1i32.to_le_bytes();
-    let mut out = Vec::new();
-    let writer = Writer::begin(&mut out);
-    raw::element(
-        &mut out,
-        Element {
-            kind: kind::INT32,
-            name: b"v",
-            value: &one,
-        },
-    );
-    raw::name(&mut out, kind::DOCUMENT, b"key");
-    let key = Writer::begin(&mut out);
-    raw::element(
-        &mut out,
-        Element {
-            kind: kind::INT32,
-            name: b"_id",
-            value: &one,
-        },
-    );
-    key.end(&mut out)?;
-    raw::element(
-        &mut out,
-        Element {
-            kind: kind::STRING,
-            name: b"name",
-            value: b"\x05\0\0\0_id_\0",
-        },
-    );
-    writer.end(&mut out)?;
-    Ok(out.into())
+fn id_index_v1() -> Bytes {
+    let spec = bson::rawdoc! { "v": 1, "key": { "_id": 1 }, "name": "_id_" };
+    spec.into_bytes().into()
 }
 
 /// The options after a rename: without `temp`, unless the collection stays temporary.

@@ -14,6 +14,7 @@ use bson::Decimal128;
 use headwater_model::limits;
 use md5::{Digest, Md5};
 
+use super::fixed;
 use crate::raw::{self, BsonFault, kind};
 
 /// The hash of a value with this type and these bytes.
@@ -62,8 +63,7 @@ fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth:
         kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => md5.update(whole(of, value)?.to_le_bytes()),
         kind::DOCUMENT | kind::ARRAY => members(md5, value, depth)?,
         kind::CODE_WITH_SCOPE => {
-            let length = value.get(4..8).ok_or(BsonFault::Truncated)?;
-            let length = usize::try_from(i32::from_le_bytes(fixed(length)?)).map_err(|_| BsonFault::Truncated)?;
+            let length = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonFault::Truncated)?;
             let text_and_scope = value.get(8..).and_then(|rest| rest.split_at_checked(length));
             let (text, scope) = text_and_scope.ok_or(BsonFault::Truncated)?;
             md5.update(text);
@@ -98,10 +98,6 @@ fn whole(of: u8, value: &[u8]) -> Result<i64, BsonFault> {
         }
         _ => Ok(whole_decimal(&Decimal128::from_bytes(fixed(value)?).to_string())),
     }
-}
-
-fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], BsonFault> {
-    value.try_into().map_err(|_| BsonFault::Truncated)
 }
 
 /// The integer nearest to a decimal in text, such as `-12.5`, `1E+3`, `Infinity`. A half is rounded to the even neighbour.

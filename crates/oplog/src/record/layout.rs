@@ -214,48 +214,21 @@ mod tests {
             let written: String = bytes_of(&record).iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(written, hex);
         };
-        golden(
-            Record::Document {
-                doc: EMPTY,
-                place: CappedOrder::None,
-            },
-            "010500000000",
-        );
-        golden(
-            Record::Document {
-                doc: EMPTY,
-                place: CappedOrder::Keep(258),
-            },
-            "0202010000000000000500000000",
-        );
-        golden(
-            Record::Document {
-                doc: EMPTY,
-                place: CappedOrder::Fresh(1),
-            },
-            "0301000000000000000500000000",
-        );
+        let document = |place| Record::Document { doc: EMPTY, place };
+        golden(document(CappedOrder::None), "010500000000");
+        golden(document(CappedOrder::Keep(258)), "0202010000000000000500000000");
+        golden(document(CappedOrder::Fresh(1)), "0301000000000000000500000000");
         golden(Record::Deleted, "04");
+        let v1 = |order| ChangeBody::V1 {
+            modifiers: EMPTY,
+            order,
+        };
         let change = |body, upsert, place| Change { body, upsert, place };
         golden(
             Record::Changes(vec![
                 change(ChangeBody::V2(EMPTY), None, CappedOrder::None),
-                change(
-                    ChangeBody::V1 {
-                        modifiers: EMPTY,
-                        order: NameOrder::Bytewise,
-                    },
-                    None,
-                    CappedOrder::None,
-                ),
-                change(
-                    ChangeBody::V1 {
-                        modifiers: EMPTY,
-                        order: NameOrder::Numeric,
-                    },
-                    Some(EMPTY),
-                    CappedOrder::None,
-                ),
+                change(v1(NameOrder::Bytewise), None, CappedOrder::None),
+                change(v1(NameOrder::Numeric), Some(EMPTY), CappedOrder::None),
                 change(ChangeBody::ReplaceExceptId(EMPTY), Some(EMPTY), CappedOrder::Keep(7)),
             ]),
             "0504000000\
