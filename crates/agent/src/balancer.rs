@@ -54,10 +54,7 @@ async fn tried(primary: &Member, request: &BalancerCommand) -> Result<BalancerOu
                 "find": "settings", "filter": { "_id": "balancer" }, "limit": 1, "singleBatch": true,
                 "readConcern": { "level": "majority" },
             };
-            let reply = primary.command("config", find).await?;
-            let cursor = reply.get_document("cursor");
-            let batch = cursor.and_then(|cursor| cursor.get_array("firstBatch"));
-            let rows = batch.map_err(SourceError::answer)?;
+            let rows = primary.single_batch("config", find).await?;
             let mode = mode_of(rows.first().and_then(Bson::as_document));
             Ok(BalancerOutcome::Found { mode })
         }

@@ -61,6 +61,14 @@ pub enum StreamError {
     Fault(StreamFault),
 }
 
+impl StreamError {
+    /// A fault that only the user can cure.
+    pub(crate) fn refused(detail: impl Into<String>, cure: &str) -> Self {
+        let (detail, cure) = (detail.into(), cure.to_owned());
+        StreamError::Fault(StreamFault::Refused { detail, cure })
+    }
+}
+
 impl From<SourceError> for StreamError {
     fn from(error: SourceError) -> Self {
         StreamError::Fault(error.fault())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bson::{Bson, Document, doc};
 use headwater_model::DeploymentName;
 use headwater_model::ids::CONFIG_SHARD;
-use headwater_protocol::agent::{ClusterReport, MemberReport, StreamFault};
+use headwater_protocol::agent::{ClusterReport, MemberReport};
 
 use crate::context::StreamError;
 use crate::source::{Hello, Member, Source, SourceError};
@@ -19,7 +19,7 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
     let version = rows(&node, "config", "version").await?;
     let cluster = version.first().and_then(|row| row.get_object_id("clusterId").ok());
     let Some(cluster) = cluster else {
-        return Err(refused(
+        return Err(StreamError::refused(
             "the config servers belong to no cluster yet: config.version has no clusterId",
             "add the first shard with sh.addShard(), then check `headwater status` again",
         ));
@@ -47,23 +47,19 @@ fn members(config_servers: MemberReport, shards: &[Document]) -> Result<Vec<Memb
                 "config.shards has an entry without a replica set: {:?}",
                 shard.get("_id")
             );
-            refused(&detail, "a shard must be a replica set")
+            StreamError::refused(detail, "a shard must be a replica set")
         })?);
     }
     for (at, member) in members.iter().enumerate() {
         if members[..at].iter().any(|other| other.set == member.set) {
             let detail = format!("two members of the cluster are called {}", member.set);
-            return Err(refused(&detail, "replica sets of one cluster need different names"));
+            return Err(StreamError::refused(
+                detail,
+                "replica sets of one cluster need different names",
+            ));
         }
     }
     Ok(members)
-}
-
-fn refused(detail: &str, cure: &str) -> StreamError {
-    StreamError::Fault(StreamFault::Refused {
-        detail: detail.to_owned(),
-        cure: cure.to_owned(),
-    })
 }
 
 /// All majority-committed documents of a small collection.
@@ -72,11 +68,7 @@ async fn rows(node: &Member, db: &str, collection: &str) -> Result<Vec<Document>
         "find": collection, "sort": { "_id": 1 }, "batchSize": 2000, "singleBatch": true,
         "readConcern": { "level": "majority" },
     };
-    let reply = node.command(db, find).await?;
-    let batch = reply
-        .get_document("cursor")
-        .and_then(|cursor| cursor.get_array("firstBatch"))
-        .map_err(SourceError::answer)?;
+    let batch = node.single_batch(db, find).await?;
     Ok(batch.iter().filter_map(Bson::as_document).cloned().collect())
 }
 
@@ -92,8 +84,8 @@ async fn config_servers(node: &Member, hello: &Hello) -> Result<MemberReport, St
     let map = node.command("admin", doc! { "getShardMap": 1 }).await?;
     let connection = map.get_document("map").and_then(|map| map.get_str("config"));
     let config = connection.ok().and_then(in_two);
-    let (set, hosts) =
-        config.ok_or_else(|| refused("the mongos does not name its config servers", "use another mongos"))?;
+    let (set, hosts) = config
+        .ok_or_else(|| StreamError::refused("the mongos does not name its config servers", "use another mongos"))?;
     Ok(MemberReport {
         set,
         shard: None,

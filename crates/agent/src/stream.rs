@@ -67,29 +67,22 @@ pub async fn run(
     }
 }
 
-fn refused(detail: &str, cure: &str) -> StreamFault {
-    StreamFault::Refused {
-        detail: detail.to_owned(),
-        cure: cure.to_owned(),
-    }
-}
-
 /// The name of the replica set that a server belongs to. A fault if the server holds no data.
-pub(crate) fn set_of(hello: &Hello) -> Result<&String, StreamFault> {
+pub(crate) fn set_of(hello: &Hello) -> Result<&String, StreamError> {
     let Some(set) = &hello.set else {
-        return Err(refused(
+        return Err(StreamError::refused(
             "the source is a standalone server: it has no oplog",
             "restart it with --replSet rs0 and run rs.initiate(); one member is enough",
         ));
     };
     if !hello.primary && !hello.secondary {
-        return Err(refused(
+        return Err(StreamError::refused(
             "the member answers but holds no data: it is an arbiter, starting or removed",
             "specify other members in the deployment's connection string, or wait until it is a secondary",
         ));
     }
     if hello.lacks_indexes {
-        return Err(refused(
+        return Err(StreamError::refused(
             "the member has buildIndexes: false, so a backup of it would lack the indexes of its replica set",
             "specify another member, or the whole replica set, in the deployment's connection string",
         ));
@@ -184,16 +177,18 @@ impl Stream {
 
     /// The name under which the service stores the replica set.
     fn named(&self, hello: &Hello) -> Result<ReplicaSetId, StreamError> {
-        let refused = |detail: &str, cure: &str| StreamError::Fault(refused(detail, cure));
-        let set = set_of(hello).map_err(StreamError::Fault)?;
+        let set = set_of(hello)?;
         if let Some(member) = self.order.member.as_ref().filter(|member| *member != set) {
             let detail =
                 format!("the cluster lists these servers as replica set {member}, but their replica set is {set}");
-            return Err(refused(&detail, "correct the shard's host in config.shards"));
+            return Err(StreamError::refused(
+                detail,
+                "correct the shard's host in config.shards",
+            ));
         }
         let stored = self.order.stored_as.get(set).unwrap_or(set);
         ReplicaSetId::new(self.order.deployment.clone(), stored)
-            .map_err(|e| refused(&e.to_string(), "this replica set name is not supported"))
+            .map_err(|e| StreamError::refused(e.to_string(), "this replica set name is not supported"))
     }
 
     async fn open(&self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {

@@ -19,16 +19,15 @@ const WITHIN: Duration = Duration::from_secs(24);
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a connection string leads to.
-#[derive(Default)]
-struct TrialResult {
-    set: Option<String>,
-    cluster: Option<String>,
-}
-
 /// Tries the connection string; `patience` limits each command.
 pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceTrial) -> SourceTried {
-    let mut found = TrialResult::default();
+    let mut found = SourceTried {
+        trial: order.trial,
+        deployment: order.deployment.clone(),
+        set: None,
+        cluster: None,
+        fault: None,
+    };
     let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, patience, &order, &mut found)).await {
         Ok(Ok(())) => None,
         Ok(Err(StreamError::Fault(fault))) => Some(fault),
@@ -40,20 +39,14 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
             ),
         }),
     };
-    SourceTried {
-        trial: order.trial,
-        deployment: order.deployment,
-        set: found.set,
-        cluster: found.cluster,
-        fault,
-    }
+    SourceTried { fault, ..found }
 }
 
 async fn inspect_source(
     connect: &dyn Connect,
     patience: Duration,
     order: &SourceTrial,
-    found: &mut TrialResult,
+    found: &mut SourceTried,
 ) -> Result<(), StreamError> {
     let source = Source::connect(connect, &order.uri, patience).await?;
     let (node, hello) = source.reader().await?;
@@ -70,7 +63,7 @@ async fn inspect_source(
         });
         return try_join_all(each).await.map(drop);
     }
-    found.set = Some(set_of(&hello).map_err(StreamError::Fault)?.clone());
+    found.set = Some(set_of(&hello)?.clone());
     if let Some(fault) = privileges::check(&node).await? {
         return Err(StreamError::Fault(fault));
     }

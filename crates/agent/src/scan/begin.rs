@@ -6,7 +6,7 @@
 
 use bson::{Bson, doc};
 use headwater_model::{Optime, Ts};
-use headwater_protocol::agent::{CollectionMeta, StreamFault, SyncBeginHeader};
+use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::frame::{self, FrameKind};
 
 use super::{catalog, listing};
@@ -38,14 +38,10 @@ pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibi
             "singleBatch": true, "readConcern": concern, "maxTimeMS": BARRIER_MS,
         }
     };
-    let reply = match node.command("admin", find(after)).await {
-        Err(error) if error.is_time_limit() && after.is_some() => node.command("admin", find(None)).await?,
+    let batch = match node.single_batch("admin", find(after)).await {
+        Err(error) if error.is_time_limit() && after.is_some() => node.single_batch("admin", find(None)).await?,
         other => other?,
     };
-    let batch = reply
-        .get_document("cursor")
-        .and_then(|c| c.get_array("firstBatch"))
-        .map_err(SourceError::answer)?;
     let document = batch.first().and_then(Bson::as_document);
     let document = document.ok_or_else(|| SourceError::answer("there is no featureCompatibilityVersion"))?;
     let version = document.get_str("version").map_err(SourceError::answer)?.to_owned();
@@ -57,20 +53,12 @@ pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibi
 
 /// The start of the oldest undecided transaction that already has entries in the oplog.
 async fn oldest_open_transaction(node: &Member, after: Ts) -> Result<Option<Optime>, SourceError> {
-    let reply = node
-        .command(
-            "config",
-            doc! {
-                "find": "transactions", "filter": { "state": { "$in": ["prepared", "inProgress"] } },
-                "sort": { "startOpTime": 1 }, "limit": 1, "singleBatch": true, "maxTimeMS": BARRIER_MS,
-                "readConcern": { "level": "local", "afterClusterTime": bson::Timestamp::from(after) },
-            },
-        )
-        .await?;
-    let batch = reply
-        .get_document("cursor")
-        .and_then(|c| c.get_array("firstBatch"))
-        .map_err(SourceError::answer)?;
+    let find = doc! {
+        "find": "transactions", "filter": { "state": { "$in": ["prepared", "inProgress"] } },
+        "sort": { "startOpTime": 1 }, "limit": 1, "singleBatch": true, "maxTimeMS": BARRIER_MS,
+        "readConcern": { "level": "local", "afterClusterTime": bson::Timestamp::from(after) },
+    };
+    let batch = node.single_batch("config", find).await?;
     Ok(batch
         .first()
         .and_then(Bson::as_document)
@@ -88,10 +76,10 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
     let begin_applying = node.reach(seen.ts).await?;
     let fcv = compatibility(&node, Some(begin_applying.ts)).await?;
     if fcv.changing {
-        return Err(StreamError::Fault(StreamFault::Refused {
-            detail: "the source's feature compatibility version is being changed".to_owned(),
-            cure: "wait until setFeatureCompatibilityVersion has finished, or run it again to finish it".to_owned(),
-        }));
+        return Err(StreamError::refused(
+            "the source's feature compatibility version is being changed",
+            "wait until setFeatureCompatibilityVersion has finished, or run it again to finish it",
+        ));
     }
     let mut listing = listing::list(&node, &ctx.server_version).await?;
     let mut payload = Vec::new();
@@ -156,13 +144,10 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
         .blocking(move || frame::seal(FrameKind::SyncBegin, &header, &payload))
         .await;
     let frame = frame.map_err(|e| {
-        StreamError::Fault(StreamFault::Refused {
-            detail: format!(
-                "the descriptions of {count} collections and their indexes are too large to start the \
-                 initial sync: {e}"
-            ),
-            cure: "drop collections and indexes that are not needed".to_owned(),
-        })
+        let detail = format!(
+            "the descriptions of {count} collections and their indexes are too large to start the initial sync: {e}"
+        );
+        StreamError::refused(detail, "drop collections and indexes that are not needed")
     })?;
     ctx.service.sync_begin(&ctx.set, frame).await?;
     tracing::info!(set = %ctx.set, "started the initial sync of {count} collections, tailing after {tail_after}");

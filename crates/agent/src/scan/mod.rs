@@ -166,11 +166,7 @@ async fn plan(
 
 fn count_stored(ctx: &StreamContext, stored: &[PartProgress]) {
     for part in plan::counting(stored) {
-        let counted = plan::counted(&part.resume);
-        ctx.status.scan(|scan| {
-            scan.documents += counted.documents;
-            scan.bytes += counted.bytes;
-        });
+        small::report(ctx, plan::counted(&part.resume));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_model::Ts;
-use parking_lot::{Mutex as BlockingMutex, MutexGuard};
+use parking_lot::Mutex as BlockingMutex;
 use tokio::sync::Mutex;
 
 use crate::context::StreamContext;
@@ -82,13 +82,9 @@ impl ScanNode {
             None => node,
         };
         *self.former.lock() = Some(node.address().to_owned());
-        self.load().start(node.address());
+        self.load.lock().start(node.address());
         *chosen = Some((node.clone(), mark));
         Ok(node)
-    }
-
-    fn load(&self) -> MutexGuard<'_, LoadOfServer> {
-        self.load.lock()
     }
 
     /// Lets the reader of these bytes pause, for the operator's limit or because the server took so long to send them.
@@ -100,7 +96,7 @@ impl ScanNode {
     }
 
     fn pause_for_load(&self, took: Duration, bytes: u64) -> Duration {
-        let mut load = self.load();
+        let mut load = self.load.lock();
         let pause = load.measured.pause(took, bytes);
         if !pause.is_zero() && !load.is_logged {
             load.is_logged = true;

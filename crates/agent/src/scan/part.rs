@@ -8,7 +8,6 @@ use futures::future::AbortHandle;
 use headwater_block::slice::LeafSlice;
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::BsonFault;
-use headwater_protocol::agent::StreamFault;
 use headwater_protocol::frame::{self, FrameError, FrameKind};
 use headwater_protocol::slices::SyncSliceHeader;
 use tokio::sync::{mpsc, watch};
@@ -220,10 +219,10 @@ pub fn unsealable(error: FrameError) -> StreamError {
 
 /// The fault for a document that has no key.
 pub fn unusable(collection: &str, fault: BsonFault) -> StreamError {
-    StreamError::Fault(StreamFault::Refused {
-        detail: format!("a document of collection {collection} cannot be backed up: {fault}"),
-        cure: "run the validate command on this collection, and repair or delete the document".to_owned(),
-    })
+    StreamError::refused(
+        format!("a document of collection {collection} cannot be backed up: {fault}"),
+        "run the validate command on this collection, and repair or delete the document",
+    )
 }
 
 async fn seal(

@@ -147,60 +147,33 @@ async fn recover(
     if error.is_unknown_option() && std::mem::take(&mut reader.has_start_at) {
         return Ok(None);
     }
-    match after(error) {
-        ErrorAction::Dropped => return Ok(Some(Outcome::Dropped)),
-        ErrorAction::Lookup => {
+    match error {
+        _ if error.is_dropped() => return Ok(Some(Outcome::Dropped)),
+        // The collection was renamed or dropped: find out which.
+        _ if error.is_plan_killed() => {
             if !listing::exists(node, &reader.job.db, reader.job.part.collection).await? {
                 return Ok(Some(Outcome::Dropped));
             }
         }
         // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
-        ErrorAction::StartOver if reader.job.part.stretches().is_some() && reader.place == reader.start() => {
+        _ if error.is_place_lost() && reader.job.part.stretches().is_some() && reader.place == reader.start() => {
             reader.abandon("the document before one of its parts was deleted");
         }
-        ErrorAction::StartOver => reader.start_over(ctx),
-        ErrorAction::OtherShape => reader.has_other_shape = !reader.has_other_shape,
-        ErrorAction::Refused if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) => {
-            reader.finish().await;
-            return Ok(Some(Outcome::Complete));
-        }
-        ErrorAction::Refused => {
+        // The position to continue from is gone.
+        _ if error.is_place_lost() => reader.start_over(ctx),
+        // Query settings reject the shape of the command.
+        _ if error.is_rejected() => reader.has_other_shape = !reader.has_other_shape,
+        _ if error.is_unauthorized() => {
+            if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) {
+                reader.finish().await;
+                return Ok(Some(Outcome::Complete));
+            }
             let what = format!("read collection {}", reader.job.name);
             return Err(StreamError::Fault(privileges::missing(&what, node).await));
         }
-        ErrorAction::Retry => nodes.failed(node).await,
+        _ => nodes.failed(node).await,
     }
     Ok(None)
-}
-
-/// What to do after an error.
-#[derive(Debug, PartialEq)]
-enum ErrorAction {
-    Dropped,
-    /// The collection was renamed or dropped: find out which.
-    Lookup,
-    /// The position to continue from is gone.
-    StartOver,
-    /// Query settings reject the shape of the command.
-    OtherShape,
-    Refused,
-    Retry,
-}
-
-fn after(error: &SourceError) -> ErrorAction {
-    if error.is_dropped() {
-        ErrorAction::Dropped
-    } else if error.is_plan_killed() {
-        ErrorAction::Lookup
-    } else if error.is_place_lost() {
-        ErrorAction::StartOver
-    } else if error.is_rejected() {
-        ErrorAction::OtherShape
-    } else if error.is_unauthorized() {
-        ErrorAction::Refused
-    } else {
-        ErrorAction::Retry
-    }
 }
 
 struct Reader {

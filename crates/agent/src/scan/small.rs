@@ -235,7 +235,8 @@ async fn send(
     Ok(())
 }
 
-fn report(ctx: &StreamContext, counted: DocumentCount) {
+/// Adds to the progress of the scan.
+pub fn report(ctx: &StreamContext, counted: DocumentCount) {
     ctx.status.scan(|scan| {
         scan.documents += counted.documents;
         scan.bytes += counted.bytes;

@@ -1,7 +1,5 @@
 //! Cursors that return whole raw batches: documents are never decoded.
 
-use std::time::Duration;
-
 use bson::{RawArray, RawDocument, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_block::sort::{Span, spanned};
@@ -15,7 +13,6 @@ use super::member::Member;
 pub struct Batches {
     replies: Box<dyn Replies>,
     node: Member,
-    timeout: Duration,
 }
 
 /// One reply of a cursor.
@@ -35,24 +32,20 @@ pub struct Piece {
 }
 
 impl Batches {
-    pub(super) fn new(replies: Box<dyn Replies>, node: Member, timeout: Duration) -> Self {
-        Batches { replies, node, timeout }
+    pub(super) fn new(replies: Box<dyn Replies>, node: Member) -> Self {
+        Batches { replies, node }
     }
 
     /// The next batch, possibly empty; `None` at the end of the cursor. The future can be dropped and called again
     /// without losing anything.
     pub async fn next(&mut self) -> Result<Option<Batch>, SourceError> {
-        match tokio::time::timeout(self.timeout, self.replies.next()).await {
+        match tokio::time::timeout(self.node.timeout, self.replies.next()).await {
             Ok(None) => Ok(None),
             Ok(Some(Ok(reply))) => Ok(Some(Batch {
                 reply: Bytes::from_owner(reply),
             })),
             Ok(Some(Err(error))) => Err(error),
-            Err(_) => Err(SourceError::Lost(format!(
-                "{} did not answer within {} s",
-                self.node.address(),
-                self.timeout.as_secs()
-            ))),
+            Err(_) => Err(self.node.silent()),
         }
     }
 }

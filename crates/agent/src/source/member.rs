@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::raw::cstr;
-use bson::{Document, RawDocumentBuf, doc};
+use bson::{Bson, Document, RawDocumentBuf, doc};
 use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_mongo::shard_identity;
@@ -20,7 +20,7 @@ pub struct Member {
     servers: Arc<dyn Servers>,
     to: Target,
     address: Arc<str>,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Member {
@@ -47,6 +47,13 @@ impl Member {
         }
     }
 
+    /// Runs a `find` whose small result comes in a single batch, and returns that.
+    pub async fn single_batch(&self, db: &str, find: Document) -> Result<Vec<Bson>, SourceError> {
+        let reply = self.command(db, find).await?;
+        let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
+        batch.cloned().map_err(SourceError::answer)
+    }
+
     /// Runs a command that returns a cursor. `wait` is how long the server may hold back an empty batch of an awaitData cursor.
     pub async fn batches(
         &self,
@@ -58,7 +65,7 @@ impl Member {
             .servers
             .cursor(&self.to, db, cursor_without_time_limit(command), wait);
         match tokio::time::timeout(self.timeout, running).await {
-            Ok(Ok(replies)) => Ok(Batches::new(replies, self.clone(), self.timeout)),
+            Ok(Ok(replies)) => Ok(Batches::new(replies, self.clone())),
             Ok(Err(error)) => Err(error),
             Err(_) => Err(self.silent()),
         }
@@ -86,7 +93,7 @@ impl Member {
         self.batches(db, command, None).await
     }
 
-    fn silent(&self) -> SourceError {
+    pub(super) fn silent(&self) -> SourceError {
         SourceError::Lost(format!(
             "{} did not answer within {} s",
             self.address,

@@ -27,7 +27,6 @@ pub use error::SourceError;
 pub use hello::Hello;
 pub use member::Member;
 use oplog::ReadConcern;
-pub use redact::Redactor;
 
 /// How long a member may take to answer before the next one is tried.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);

@@ -48,19 +48,11 @@ impl Member {
         direction: i32,
         sight: ReadConcern,
     ) -> Result<Option<Optime>, SourceError> {
-        let reply = self
-            .command(
-                "local",
-                doc! {
-                    "find": "oplog.rs", "filter": filter, "sort": { "$natural": direction }, "limit": 1,
-                    "singleBatch": true, "projection": { "ts": 1, "t": 1 }, "readConcern": sight.concern(),
-                },
-            )
-            .await?;
-        let batch = reply
-            .get_document("cursor")
-            .and_then(|c| c.get_array("firstBatch"))
-            .map_err(SourceError::answer)?;
+        let find = doc! {
+            "find": "oplog.rs", "filter": filter, "sort": { "$natural": direction }, "limit": 1,
+            "singleBatch": true, "projection": { "ts": 1, "t": 1 }, "readConcern": sight.concern(),
+        };
+        let batch = self.single_batch("local", find).await?;
         match batch.first().and_then(|entry| entry.as_document()) {
             None => Ok(None),
             Some(entry) => super::hello::optime(entry)

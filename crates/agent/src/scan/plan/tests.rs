@@ -25,6 +25,13 @@ fn progress(part: u32, next_number: u32, resume: Document, done: bool) -> PartPr
     }
 }
 
+fn parts_left(stored: &[PartProgress]) -> Vec<Part> {
+    let RemainingScan::Parts(parts) = left(C, stored).unwrap() else {
+        panic!()
+    };
+    parts
+}
+
 #[test]
 fn a_collection_without_stored_slices_is_planned_again() {
     assert_eq!(left(C, &[]).unwrap(), RemainingScan::Everything);
@@ -39,9 +46,7 @@ fn a_part_continues_exactly_where_its_last_stored_slice_says() {
         bytes: 900,
     };
     let resume = natural.resume(&place, counted);
-    let RemainingScan::Parts(parts) = left(C, &[progress(0, 3, resume, false)]).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&[progress(0, 3, resume, false)]);
     assert_eq!(
         parts,
         [Part {
@@ -63,9 +68,7 @@ fn a_place_survives_the_way_through_json() {
     };
     let stored = progress(0, 1, part.resume(&place, counted), false);
     let back: PartProgress = serde_json::from_str(&serde_json::to_string(&stored).unwrap()).unwrap();
-    let RemainingScan::Parts(parts) = left(C, &[back]).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&[back]);
     assert_eq!((&parts[0].place, parts[0].counted), (&place, counted));
 }
 
@@ -74,9 +77,7 @@ fn a_token_that_does_not_say_which_process_gave_it_is_no_place() {
     let mut resume =
         fresh(C, Method::Natural)[0].resume(&ScanPosition::Natural(Some(token())), DocumentCount::default());
     resume.remove("process");
-    let RemainingScan::Parts(parts) = left(C, &[progress(0, 3, resume, false)]).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&[progress(0, 3, resume, false)]);
     assert_eq!((parts[0].number, &parts[0].place), (3, &ScanPosition::Natural(None)));
 }
 
@@ -84,17 +85,13 @@ fn a_token_that_does_not_say_which_process_gave_it_is_no_place() {
 fn the_boundaries_of_all_parts_are_known_from_any_one_stored_slice() {
     let planned = fresh(C, Method::Ranges(vec![id(10), id("m")]));
     let stored = planned[1].resume(&ScanPosition::Range(Some(id(12_i64))), DocumentCount::default());
-    let RemainingScan::Parts(parts) = left(C, &[progress(1, 1, stored.clone(), false)]).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&[progress(1, 1, stored.clone(), false)]);
     assert_eq!(parts.len(), 3);
     assert_eq!(parts[0], planned[0]);
     assert_eq!(parts[1].place, ScanPosition::Range(Some(id(12_i64))));
     assert_eq!(parts[2].bounds(), (Some(&id("m")), None));
 
-    let RemainingScan::Parts(parts) = left(C, &[progress(1, 2, stored, true)]).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&[progress(1, 2, stored, true)]);
     assert_eq!(parts.iter().map(|part| part.part).collect::<Vec<_>>(), [0, 2]);
 }
 
@@ -139,9 +136,7 @@ fn after_one_abandoned_stretch_the_others_end_and_every_range_is_read() {
         progress(1, 1, resume(ScanPosition::Abandoned), true),
         progress(3, 1, resume(ScanPosition::Range(Some(id(2)))), false),
     ];
-    let RemainingScan::Parts(parts) = left(C, &stored).unwrap() else {
-        panic!()
-    };
+    let parts = parts_left(&stored);
     assert_eq!(
         Vec::from_iter(parts.iter().map(|part| (part.part, part.place.clone(), part.bounds()))),
         [
