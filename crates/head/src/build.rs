@@ -87,7 +87,7 @@ impl Builder {
         for slice in slices {
             window
                 .push(slice.payload.clone())
-                .map_err(|fault| unusable(meta, fault))?;
+                .map_err(|fault| HeadError::document(meta.uuid, fault))?;
         }
         let (sorted, capped) = (window.take_all(), is_capped(meta.options.as_bytes()));
         let mut writer = TreeWriter::new(self.blocks.clone());
@@ -112,16 +112,16 @@ impl Builder {
         let mut runs = Vec::new();
         for run in leaves.chunk_by(are_neighbours) {
             if is_capped(meta.options.as_bytes()) {
-                return Err(unusable(
-                    meta,
+                return Err(HeadError::document(
+                    meta.uuid,
                     "its order in a capped collection was not sent; resync this deployment",
                 ));
             }
             let mut writer = TreeWriter::new(self.blocks.clone());
             for ListedLeaf { entry, .. } in run {
                 if !self.blocks.contains(entry.id) {
-                    return Err(unusable(
-                        meta,
+                    return Err(HeadError::document(
+                        meta.uuid,
                         format!("the store has lost its block {}; resync this deployment", entry.id),
                     ));
                 }
@@ -285,13 +285,6 @@ fn end_place(slice: &SlicePayload) -> u64 {
 fn are_neighbours(one: &ListedLeaf, next: &ListedLeaf) -> bool {
     let len = record_len(next.first.len(), next.entry.bytes as usize);
     one.entry.last < next.first && (one.entry.sealed || (next.entry.records == 1 && boundary::is_always_boundary(len)))
-}
-
-fn unusable(meta: &CollectionMeta, detail: impl ToString) -> HeadError {
-    HeadError::Document {
-        collection: meta.uuid,
-        detail: detail.to_string(),
-    }
 }
 
 #[cfg(test)]

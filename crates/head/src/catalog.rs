@@ -76,11 +76,7 @@ impl TryFrom<StoredRoot> for Root {
     fn try_from(stored: StoredRoot) -> Result<Self, String> {
         let whole = |n: i64| u64::try_from(n).map_err(|_| format!("the count {n} is negative"));
         Ok(Root {
-            id: BlockId(
-                stored.id.bytes[..]
-                    .try_into()
-                    .map_err(|_| "a block id does not have 32 bytes".to_owned())?,
-            ),
+            id: BlockId::from_slice(&stored.id.bytes).ok_or("a block id does not have 32 bytes")?,
             level: u8::try_from(stored.level)
                 .ok()
                 .filter(|level| (*level as usize) < limits::TREE_MAX_LEVELS)
@@ -116,10 +112,7 @@ fn encode(definition: &Definition) -> Result<Vec<u8>, String> {
 }
 
 fn decode(key: &[u8], value: &[u8]) -> Result<Definition, String> {
-    let uuid = CollectionUuid(
-        key.try_into()
-            .map_err(|_| "a collection UUID does not have 16 bytes".to_owned())?,
-    );
+    let uuid = CollectionUuid::from_slice(key).ok_or("a collection UUID does not have 16 bytes")?;
     let stored: StoredCollection = bson::deserialize_from_slice(value).map_err(|e| format!("{uuid}: {e}"))?;
     let layer = |layer: StoredLayer| {
         Ok::<_, String>(Layer {
@@ -158,14 +151,10 @@ pub(crate) async fn write(blocks: &Arc<dyn Blocks>, definitions: &[Definition]) 
 pub(crate) async fn read(blocks: &Arc<dyn Blocks>, root: Option<&Root>) -> Result<Vec<Definition>, HeadError> {
     let mut cursor = Cursor::new(blocks.clone(), root, None).reading_ahead(Expected::All, limits::READ_AHEAD_BYTES);
     let mut definitions = Vec::new();
-    loop {
-        cursor.descend().await?;
-        let Some((key, value)) = cursor.record() else {
-            return Ok(definitions);
-        };
+    while let Some((key, value)) = cursor.next_record().await? {
         definitions.push(decode(&key, &value).map_err(HeadError::Catalog)?);
-        cursor.skip();
     }
+    Ok(definitions)
 }
 
 #[cfg(test)]

@@ -305,9 +305,14 @@ impl Collection {
         Ok(grown)
     }
 
+    /// Its tables, oldest first.
+    pub(crate) fn tables(&self) -> impl DoubleEndedIterator<Item = &Table> {
+        self.frozen.iter().map(Arc::as_ref).chain([&self.active])
+    }
+
     /// About how many bytes of memory its tables take.
     pub(crate) fn memory(&self) -> usize {
-        self.active.bytes() + self.frozen.iter().map(|table| table.bytes()).sum::<usize>()
+        self.tables().map(Table::bytes).sum()
     }
 
     /// Freezes the active table and starts a new one.

@@ -38,12 +38,7 @@ impl<'a> Lookup<'a> {
             layers: layers
                 .map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), None))
                 .collect(),
-            tables: collection
-                .frozen
-                .iter()
-                .map(Arc::as_ref)
-                .chain([&collection.active])
-                .collect(),
+            tables: collection.tables().collect(),
         }
     }
 

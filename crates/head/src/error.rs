@@ -1,5 +1,6 @@
 //! The errors of a head.
 
+use bytes::Bytes;
 use headwater_model::{BlockId, CollectionUuid, Namespace, Optime};
 use headwater_oplog::diff::DiffFault;
 use headwater_oplog::interpret::EntryFault;
@@ -109,6 +110,16 @@ pub enum HeadError {
 }
 
 impl HeadError {
+    pub(crate) fn change(collection: CollectionUuid, key: &Bytes, fault: DiffFault) -> HeadError {
+        let key = DocumentKey(key.clone());
+        HeadError::Change { collection, key, fault }
+    }
+
+    pub(crate) fn document(collection: CollectionUuid, detail: impl ToString) -> HeadError {
+        let detail = detail.to_string();
+        HeadError::Document { collection, detail }
+    }
+
     /// Whether a block is damaged or missing.
     pub fn is_loss(&self) -> bool {
         matches!(

@@ -342,12 +342,7 @@ impl Head {
         self.interpreter.oldest_open().unwrap_or(self.applied)
     }
 
-    /// The optime from which images are consistent; see [`Image::consistent_from`].
-    pub fn consistent_from(&self) -> Option<Optime> {
-        self.consistent_from
-    }
-
-    /// Sets the optime from which images are consistent.
+    /// Sets the optime from which images are consistent; see [`Image::consistent_from`].
     pub fn set_consistent_from(&mut self, at: Optime) {
         self.consistent_from = Some(at);
     }
@@ -418,11 +413,7 @@ impl Head {
         doc: Bytes,
         observed: Optime,
     ) -> Result<bool, HeadError> {
-        let unusable = |fault: headwater_oplog::raw::BsonFault| HeadError::Document {
-            collection: uuid,
-            detail: fault.to_string(),
-        };
-        let key = DocumentKey::of_document(&doc).map_err(unusable)?;
+        let key = DocumentKey::of_document(&doc).map_err(|fault| HeadError::document(uuid, fault))?;
         let Some(collection) = self.collections.get_mut(&uuid) else {
             return Ok(false);
         };
@@ -440,11 +431,7 @@ impl Head {
             record = stack::compose(uuid, &key.0, record, changes)?;
         }
         let put = collection.put(key.0.clone(), record, None);
-        let grown = put.map_err(|fault| HeadError::Change {
-            collection: uuid,
-            key,
-            fault,
-        })?;
+        let grown = put.map_err(|fault| HeadError::change(uuid, &key.0, fault))?;
         self.memory = self.memory.saturating_add_signed(grown);
         Ok(true)
     }

@@ -203,14 +203,10 @@ async fn write_entries(blocks: &Arc<dyn Blocks>, entries: &[Bytes]) -> Result<Op
 pub(crate) async fn read_entries(blocks: &Arc<dyn Blocks>, root: Option<&Root>) -> Result<Vec<Bytes>, HeadError> {
     let mut cursor = Cursor::new(blocks.clone(), root, None);
     let mut entries = Vec::new();
-    loop {
-        cursor.descend().await?;
-        let Some((_, entry)) = cursor.record() else {
-            return Ok(entries);
-        };
+    while let Some((_, entry)) = cursor.next_record().await? {
         entries.push(Bytes::copy_from_slice(&entry));
-        cursor.skip();
     }
+    Ok(entries)
 }
 
 #[cfg(test)]

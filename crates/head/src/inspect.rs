@@ -120,14 +120,7 @@ impl Inspection {
             if self.whole.contains(&entry.id) {
                 continue;
             }
-            let read = match blocks.get(entry.id).await {
-                Ok(raw) => {
-                    self.bytes += raw.len() as u64;
-                    Node::decode(raw, level).map_err(|fault| HeadError::Node { id: entry.id, fault })
-                }
-                Err(error) => Err(error.into()),
-            };
-            let children = match read {
+            let children = match self.read(blocks, entry.id, level).await {
                 Ok(Node::Interior(node)) => node.children,
                 Ok(Node::Leaf(_)) => Vec::new(),
                 Err(error) => {
@@ -152,6 +145,12 @@ impl Inspection {
         Ok(())
     }
 
+    async fn read(&mut self, blocks: &Arc<dyn Blocks>, id: BlockId, level: u8) -> Result<Node, HeadError> {
+        let raw = blocks.get(id).await?;
+        self.bytes += raw.len() as u64;
+        Node::decode(raw, level).map_err(|fault| HeadError::Node { id, fault })
+    }
+
     async fn leaf(&mut self, blocks: &Arc<dyn Blocks>, entry: &Entry) -> Result<(), HeadError> {
         self.leaves += 1;
         if !self.read_leaves {
@@ -160,14 +159,7 @@ impl Inspection {
             }
             return Ok(());
         }
-        let read = match blocks.get(entry.id).await {
-            Ok(raw) => {
-                self.bytes += raw.len() as u64;
-                Node::decode(raw, 0).map_err(|fault| HeadError::Node { id: entry.id, fault })
-            }
-            Err(error) => Err(error.into()),
-        };
-        match read {
+        match self.read(blocks, entry.id, 0).await {
             Ok(Node::Leaf(leaf)) if leaf.len() as u64 == entry.records => {}
             Ok(Node::Leaf(leaf)) => {
                 let detail = format!("it has {} records, but {} are recorded", leaf.len(), entry.records);

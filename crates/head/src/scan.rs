@@ -158,14 +158,10 @@ impl Lookup {
     pub(crate) fn new(blocks: &Arc<dyn Blocks>, of: &Collection, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
         let mut collection = Collection::new(of.definition(), of.generation);
         collection.omitted.clone_from(&of.omitted);
-        for table in of.frozen.iter().map(Arc::as_ref).chain([&of.active]) {
+        for table in of.tables() {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
                 let put = collection.put(key.0.clone(), record, None);
-                put.map_err(|fault| HeadError::Change {
-                    collection: of.uuid(),
-                    key: key.clone(),
-                    fault,
-                })?;
+                put.map_err(|fault| HeadError::change(of.uuid(), &key.0, fault))?;
             }
         }
         let blocks = blocks.clone();
@@ -205,8 +201,7 @@ pub(crate) fn runs(
 ) -> Vec<Run<Record>> {
     let from = from.map(|key| key.0);
     let roots = collection.layers.iter().map(|layer| &layer.root);
-    let tables = collection.frozen.iter().map(Arc::as_ref).chain([&collection.active]);
-    let in_memory = tables.map(|table| {
+    let in_memory = collection.tables().map(|table| {
         let records = table.from(from.as_ref());
         let records = records.map(|(key, held)| (Bytes::copy_from_slice(key), held.to_record()));
         Run::memory(records.collect())
@@ -223,9 +218,7 @@ pub(crate) async fn known(
     key: &DocumentKey,
 ) -> Result<Option<Record>, HeadError> {
     let uuid = collection.uuid();
-    let tables = [&collection.active]
-        .into_iter()
-        .chain(collection.frozen.iter().rev().map(Arc::as_ref));
+    let tables = collection.tables().rev();
     let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0)).collect();
     let mut known: Option<Record> = None;
     let mut in_memory = in_memory.into_iter();

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use headwater_model::CollectionUuid;
-use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{CappedOrder, Record, ResolvedRecord};
 
 use crate::error::HeadError;
@@ -29,22 +28,14 @@ pub(crate) fn compose(
     older: Record,
     newer: Record,
 ) -> Result<Record, HeadError> {
-    let key = || DocumentKey(key.clone());
-    Record::compose(older, newer).map_err(|fault| HeadError::Change {
-        collection,
-        key: key(),
-        fault,
-    })
+    Record::compose(older, newer).map_err(|fault| HeadError::change(collection, key, fault))
 }
 
 /// [`Record::resolve`]; an error names collection and key.
 pub(crate) fn settled(collection: CollectionUuid, key: &Bytes, record: Record) -> Result<ResolvedRecord, HeadError> {
-    let key = || DocumentKey(key.clone());
-    record.resolve().map_err(|fault| HeadError::Change {
-        collection,
-        key: key(),
-        fault,
-    })
+    record
+        .resolve()
+        .map_err(|fault| HeadError::change(collection, key, fault))
 }
 
 /// Decodes a stored value; its documents are slices of it.

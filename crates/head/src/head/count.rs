@@ -76,7 +76,7 @@ impl Head {
         }
         let layers = collection.layers();
         let has_bottom = layers.first().is_some_and(|layer| layer.plain);
-        let tables = collection.frozen.iter().map(|table| table.len()).sum::<usize>() + collection.active.len();
+        let tables = collection.tables().map(|table| table.len()).sum::<usize>();
         let newer = layers.iter().skip(usize::from(has_bottom));
         let changes = newer.map(|layer| layer.root.records).sum::<u64>() + tables as u64;
         let estimate = |Amount { documents, bytes }| Count {

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Capped;
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::BsonFault;
 use headwater_oplog::record::{Record, ResolvedRecord};
 use headwater_oplog::source::Compatibility;
 use headwater_store::blocks::Blocks;
@@ -76,7 +75,8 @@ impl Head {
             return Ok(());
         };
         let id = bson::rawdoc! { "_id": Compatibility::ID };
-        let key = DocumentKey::of_document(id.as_bytes()).map_err(|fault| unusable(versions, &fault))?;
+        let key =
+            DocumentKey::of_document(id.as_bytes()).map_err(|fault| HeadError::document(versions.uuid(), fault))?;
         let record = match scan::known(&self.blocks, versions, &key).await {
             Ok(Some(record)) => record,
             // The version of the image says nearly as much, and this one block must not cost every collection.
@@ -134,26 +134,15 @@ impl Head {
                 repair.lock().change(uuid, &key, || Record::Deleted);
             }
             let put = collection.put(key.0.clone(), Record::Deleted, None);
-            let grown = put.map_err(|fault| HeadError::Change {
-                collection: uuid,
-                key,
-                fault,
-            })?;
+            let grown = put.map_err(|fault| HeadError::change(uuid, &key.0, fault))?;
             self.memory = self.memory.saturating_add_signed(grown);
         }
         Ok(())
     }
 }
 
-fn unusable(collection: &Collection, fault: &BsonFault) -> HeadError {
-    HeadError::Document {
-        collection: collection.uuid(),
-        detail: fault.to_string(),
-    }
-}
-
 fn bounds(collection: &Collection) -> Result<Option<Capped>, HeadError> {
-    Capped::of(collection.options()).map_err(|fault| unusable(collection, &fault))
+    Capped::of(collection.options()).map_err(|fault| HeadError::document(collection.uuid(), fault))
 }
 
 /// Whether the layers may exceed the bounds by more than `slack_percent`.

@@ -206,6 +206,14 @@ impl Cursor {
         Ok(())
     }
 
+    /// Takes key and value of the next record, wherever it is; `None` at the end.
+    pub async fn next_record(&mut self) -> Result<Option<(Bytes, Bytes)>, HeadError> {
+        self.descend().await?;
+        let record = self.record();
+        self.skip();
+        Ok(record)
+    }
+
     /// The value of exactly this key, which must not be below that of an earlier call.
     pub async fn find(&mut self, key: &[u8]) -> Result<Option<Bytes>, HeadError> {
         loop {

@@ -28,12 +28,10 @@ async fn bulk(blocks: &Arc<MemoryBlocks>, records: &Records) -> Option<Root> {
 async fn contents(blocks: &Arc<MemoryBlocks>, root: Option<&Root>, from: Option<Bytes>) -> Vec<(Bytes, Bytes)> {
     let mut cursor = Cursor::new(blocks.clone(), root, from);
     let mut out = Vec::new();
-    loop {
-        cursor.descend().await.unwrap();
-        let Some(record) = cursor.record() else { return out };
+    while let Some(record) = cursor.next_record().await.unwrap() {
         out.push(record);
-        cursor.skip();
     }
+    out
 }
 
 /// Applies changes (`None`: delete) to a tree, taking over the subtrees that they do not touch.
