@@ -63,15 +63,11 @@ async fn visit_tree(blocks: &Arc<dyn Blocks>, root: &Root, marks: &mut dyn LiveB
 mod tests {
     use std::collections::BTreeSet;
 
-    use bson::doc;
-    use headwater_model::Incarnation;
-    use headwater_protocol::agent::CollectionMeta;
     use headwater_store::memory_blocks::MemoryBlocks;
 
     use super::*;
-    use crate::build::{Builder, SlicePayload};
-    use crate::head::{Begin, Head};
-    use crate::test_support::{at, block_on, raw, uuid};
+    use crate::head::Head;
+    use crate::test_support::{block_on, image_of, synced, uuid};
 
     #[derive(Default)]
     struct Seen {
@@ -97,31 +93,8 @@ mod tests {
         block_on(async {
             let memory = Arc::new(MemoryBlocks::new());
             let blocks: Arc<dyn Blocks> = memory.clone();
-            let meta = CollectionMeta {
-                db: "shop".into(),
-                name: "orders".into(),
-                uuid: uuid(7),
-                options: bson::RawDocumentBuf::new(),
-                indexes: Vec::new(),
-            };
-            let payload: Vec<u8> = (0..30_000)
-                .flat_map(|n| raw(&doc! { "_id": n, "text": "x".repeat(200) }).to_vec())
-                .collect();
-            let slices = [SlicePayload {
-                number: 0,
-                payload: payload.into(),
-            }];
-            let builder = Builder::new(blocks.clone());
-            let run = builder.run(&meta, &slices).await.unwrap();
-            let built = builder.merge(vec![run]).await.unwrap();
-            let begin = Begin {
-                tail_after: at(1),
-                begin_applying: at(1),
-            };
-            let mut head = Head::new(blocks.clone(), "6.0.5", begin).unwrap();
-            head.add_collection(&meta, built);
-            let job = head.begin_image(&"shop/rs0".parse().unwrap(), Incarnation(1)).unwrap();
-            let (image, _) = job.run(blocks.clone()).await.unwrap();
+            let mut head = synced(blocks.clone(), 0).await;
+            let image = image_of(&mut head).await;
 
             let mut seen = Seen::default();
             visit(&blocks, &image, &mut seen).await.unwrap();

@@ -10,8 +10,7 @@ use headwater_store::memory_blocks::MemoryBlocks;
 use proptest::prelude::*;
 
 use super::*;
-use crate::head::{Begin, Head};
-use crate::test_support::{at, block_on, key_of, raw, uuid};
+use crate::test_support::{block_on, key_of, new_head, raw, uuid};
 
 /// Slices in memory.
 fn slices(documents: &[Document], per_slice: usize) -> Vec<SlicePayload> {
@@ -158,11 +157,7 @@ fn a_built_collection_is_read_through_the_head() {
         let blocks = memory();
         let meta = meta(doc! { "capped": true, "size": 4096 });
         let built = built(&blocks, &meta, slices(&documents, 10), 3).await;
-        let begin = Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        };
-        let mut head = Head::new(blocks, "6.0.5", begin).unwrap();
+        let mut head = new_head(blocks, "6.0.5");
         head.add_collection(&meta, built);
         let collection = head.collection(meta.uuid).unwrap();
         assert_eq!(collection.namespace().to_string(), "shop.orders");

@@ -1,39 +1,11 @@
-use bson::doc;
-use headwater_model::Incarnation;
-use headwater_protocol::agent::CollectionMeta;
 use headwater_store::memory_blocks::MemoryBlocks;
 
 use super::*;
-use crate::build::{Builder, SlicePayload};
-use crate::head::{Begin, Head};
 use crate::loss::{Known, Survey};
-use crate::test_support::{at, block_on, raw, uuid};
+use crate::test_support::{block_on, image_of, synced};
 
 async fn image(memory: &Arc<MemoryBlocks>, from: i32) -> Image {
-    let blocks: Arc<dyn Blocks> = memory.clone();
-    let meta = CollectionMeta {
-        db: "shop".into(),
-        name: "orders".into(),
-        uuid: uuid(7),
-        options: bson::RawDocumentBuf::new(),
-        indexes: Vec::new(),
-    };
-    let documents = (from..30_000).flat_map(|n| raw(&doc! { "_id": n, "text": "x".repeat(200) }).to_vec());
-    let slices = [SlicePayload {
-        number: 0,
-        payload: documents.collect::<Vec<u8>>().into(),
-    }];
-    let builder = Builder::new(blocks.clone());
-    let run = builder.run(&meta, &slices).await.unwrap();
-    let built = builder.merge(vec![run]).await.unwrap();
-    let begin = Begin {
-        tail_after: at(1),
-        begin_applying: at(1),
-    };
-    let mut head = Head::new(blocks.clone(), "6.0.5", begin).unwrap();
-    head.add_collection(&meta, built);
-    let job = head.begin_image(&"shop/rs0".parse().unwrap(), Incarnation(1)).unwrap();
-    job.run(blocks).await.unwrap().0
+    image_of(&mut synced(memory.clone(), from).await).await
 }
 
 /// Every block below a root.

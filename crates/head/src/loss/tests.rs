@@ -1,42 +1,31 @@
 use std::collections::BTreeMap;
 
-use bson::{Document, doc};
-use headwater_model::Incarnation;
+use bson::doc;
 use headwater_store::memory_blocks::MemoryBlocks;
 
 use super::*;
-use crate::head::{Begin, Head};
-use crate::test_support::{at, block_on, entry, key_of, raw, uuid};
+use crate::head::Head;
+use crate::test_support::{apply, block_on, image_of, key_of, new_head, raw, uuid};
 
 type Documents = BTreeMap<DocumentKey, Bytes>;
 
 const DOCUMENTS: i32 = 12_000;
 
-fn apply(head: &mut Head, op: &str, o: Document, more: Document) {
-    let next = head.applied().ts.0 + 1;
-    head.apply(entry(next, op, Some(uuid(1)), o, more)).unwrap();
-}
-
 /// The image of a collection in two layers; the upper one changes, deletes and adds documents.
 async fn image(memory: &Arc<MemoryBlocks>) -> Image {
-    let begin = Begin {
-        tail_after: at(1),
-        begin_applying: at(1),
-    };
-    let mut head = Head::new(memory.clone(), "6.0.5", begin).unwrap();
-    let set = "shop/rs0".parse().unwrap();
+    let mut head = new_head(memory.clone(), "6.0.5");
     apply(&mut head, "c", doc! { "create": "c" }, doc! {});
     for id in 0..DOCUMENTS {
         apply(&mut head, "i", doc! { "_id": 2 * id, "text": "x".repeat(100) }, doc! {});
     }
-    head.image(&set, Incarnation(1)).await.unwrap();
+    image_of(&mut head).await;
     for id in (0..DOCUMENTS).step_by(10).map(|id| 2 * id) {
         let diff = doc! { "$v": 2, "diff": { "i": { "more": "y".repeat(200) } } };
         apply(&mut head, "u", diff, doc! { "o2": { "_id": id } });
         apply(&mut head, "i", doc! { "_id": id + 1 }, doc! {});
         apply(&mut head, "d", doc! { "_id": id + 2 }, doc! {});
     }
-    head.image(&set, Incarnation(1)).await.unwrap()
+    image_of(&mut head).await
 }
 
 /// Every document that can be read, and the ranges that cannot.
@@ -162,15 +151,11 @@ fn ranges_that_touch_are_joined_and_shown_by_their_ids() {
 fn a_capped_collection_with_a_lost_block_stops_no_trim() {
     block_on(async {
         let memory = Arc::new(MemoryBlocks::new());
-        let begin = Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        };
-        let mut head = Head::new(memory.clone(), "4.4.29", begin).unwrap();
+        let mut head = new_head(memory.clone(), "4.4.29");
         let create = doc! { "create": "c", "capped": true, "size": 4096, "max": 3 };
         apply(&mut head, "c", create, doc! {});
         (0..3).for_each(|id| apply(&mut head, "i", doc! { "_id": id }, doc! {}));
-        let image = head.image(&"shop/rs0".parse().unwrap(), Incarnation(1)).await.unwrap();
+        let image = image_of(&mut head).await;
         let mut head = Head::open(memory.clone(), image).await.unwrap();
         memory.lose(blocks_of(&head).await[0]);
         apply(&mut head, "i", doc! { "_id": 3 }, doc! {});

@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::error::HeadError;
-use crate::head::{Begin, Head, NextPage};
-use crate::test_support::{at, block_on, entry, raw, uuid};
+use crate::head::{Head, NextPage};
+use crate::test_support::{apply, block_on, new_head, raw, uuid};
 
 const PAGE: usize = 6;
 
@@ -54,9 +54,7 @@ impl World {
 
     fn apply(&mut self, most: usize) {
         for (op, o, more) in self.unapplied.drain(..most.min(self.unapplied.len())) {
-            self.head
-                .apply(entry(self.head.applied().ts.0 + 1, op, Some(uuid(1)), o, more))
-                .unwrap();
+            apply(&mut self.head, op, o, more);
         }
     }
 
@@ -95,16 +93,10 @@ impl World {
 #[test]
 fn pages_and_entries_in_any_order_give_the_collection_of_the_source() {
     for seed in 0..400 {
-        let (begin, is_capped) = (
-            Begin {
-                tail_after: at(1),
-                begin_applying: at(1),
-            },
-            seed % 2 == 1,
-        );
+        let is_capped = seed % 2 == 1;
         let create = doc! { "create": "c", "capped": is_capped, "size": 1 << 20 };
         let mut world = World {
-            head: Head::new(Arc::new(MemoryBlocks::new()), "6.0.5", begin).unwrap(),
+            head: new_head(Arc::new(MemoryBlocks::new()), "6.0.5"),
             random: StdRng::seed_from_u64(seed),
             is_capped,
             source: Vec::new(),

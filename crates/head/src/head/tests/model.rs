@@ -6,18 +6,17 @@ use std::sync::Arc;
 
 use bson::{Document, doc};
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Incarnation};
+use headwater_model::CollectionUuid;
 use headwater_oplog::key::DocumentKey;
-use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
 use proptest::prelude::*;
 
 use crate::compact::CompactionJob;
 use crate::flush::FlushJob;
-use crate::head::{Begin, Head};
+use crate::head::Head;
 use crate::image::Image;
 use crate::scan::Digest;
-use crate::test_support::{at, block_on, bson_uuid, entry, key_of, raw, uuid};
+use crate::test_support::{at, block_on, bson_uuid, entry, image_of, key_of, new_head, raw, uuid};
 
 const COLLECTIONS: u8 = 3;
 /// Documents with ids from here on are updated but never inserted: they are missing.
@@ -101,7 +100,6 @@ impl ModelCollection {
 
 /// Head and model side by side.
 struct World {
-    blocks: Arc<MemoryBlocks>,
     head: Head,
     model: BTreeMap<CollectionUuid, ModelCollection>,
     clock: u64,
@@ -111,15 +109,8 @@ struct World {
 
 impl World {
     fn new() -> World {
-        let blocks = Arc::new(MemoryBlocks::new());
-        let begin = Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        };
-        let head = Head::new(blocks.clone(), "6.0.5", begin).unwrap();
         let mut world = World {
-            blocks,
-            head,
+            head: new_head(Arc::new(MemoryBlocks::new()), "6.0.5"),
             model: BTreeMap::new(),
             clock: 1,
             flush: None,
@@ -129,10 +120,6 @@ impl World {
             world.create(c);
         }
         world
-    }
-
-    fn blocks(&self) -> Arc<dyn Blocks> {
-        self.blocks.clone()
     }
 
     fn apply(&mut self, op: &str, collection: Option<CollectionUuid>, o: Document, more: Document) {
@@ -258,7 +245,7 @@ impl World {
             Step::LoseFlush => self.flush = None,
             Step::FinishFlush => {
                 if let Some(job) = self.flush.take() {
-                    let done = job.run(self.blocks()).await.unwrap();
+                    let done = job.run(self.head.blocks()).await.unwrap();
                     self.head.finish_flush(done);
                 }
             }
@@ -266,22 +253,18 @@ impl World {
             Step::ForceCompaction => self.compactions.extend(self.head.force_compaction()),
             Step::FinishCompaction => {
                 for job in std::mem::take(&mut self.compactions) {
-                    let done = job.run(self.blocks()).await.unwrap();
+                    let done = job.run(self.head.blocks()).await.unwrap();
                     for missing in self.head.finish_compaction(done) {
                         assert!(missing.key >= key_of(NEVER_SEEN), "{missing:?} is not missing");
                     }
                 }
             }
             Step::Reopen => {
-                let image = self
-                    .head
-                    .image(&"shop/rs0".parse().unwrap(), Incarnation(1))
-                    .await
-                    .unwrap();
+                let image = image_of(&mut self.head).await;
                 assert_eq!(self.head.memtable_bytes(), 0);
                 let image = Image::decode(&image.encode().unwrap()).unwrap();
                 (self.flush, self.compactions) = (None, Vec::new());
-                self.head = Head::open(self.blocks(), image).await.unwrap();
+                self.head = Head::open(self.head.blocks(), image).await.unwrap();
                 assert_eq!(self.head.applied(), at(self.clock));
             }
             Step::Check { from } => self.check(from).await,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document, RawDocument, doc};
-use headwater_model::{Incarnation, Namespace};
+use headwater_model::Namespace;
 use headwater_oplog::collection::is_time_series;
 use headwater_store::memory_blocks::MemoryBlocks;
 
-use crate::head::{Begin, Head};
+use crate::head::Head;
 use crate::image::Image;
-use crate::test_support::{at, block_on, bson_uuid, entry, key_of, uuid};
+use crate::test_support::{at, block_on, bson_uuid, entry, image_of, key_of, new_head, uuid};
 
 /// The collection with the buckets.
 const SERIES: u8 = 1;
@@ -21,20 +21,14 @@ const PLAIN: u8 = 3;
 const VERSIONS: u8 = 4;
 
 struct Source {
-    blocks: Arc<MemoryBlocks>,
     head: Head,
     clock: u64,
 }
 
 impl Source {
     fn new(version: &str) -> Source {
-        let blocks = Arc::new(MemoryBlocks::new());
-        let begin = Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        };
-        let head = Head::new(blocks.clone(), version, begin).unwrap();
-        Source { blocks, head, clock: 1 }
+        let head = new_head(Arc::new(MemoryBlocks::new()), version);
+        Source { head, clock: 1 }
     }
 
     fn log(&mut self, op: &str, collection: u8, o: Document, more: Document) {
@@ -51,12 +45,12 @@ impl Source {
     }
 
     fn image(&mut self) -> Image {
-        block_on(self.head.image(&"shop/rs0".parse().unwrap(), Incarnation(1))).unwrap()
+        block_on(image_of(&mut self.head))
     }
 
     fn reopen(&mut self) {
         let image = Image::decode(&self.image().encode().unwrap()).unwrap();
-        self.head = block_on(Head::open(self.blocks.clone(), image)).unwrap();
+        self.head = block_on(Head::open(self.head.blocks(), image)).unwrap();
     }
 
     fn name(&self, collection: u8) -> String {
@@ -233,7 +227,7 @@ fn an_upgrade_to_8_1_changes_what_apply_ops_means_from_its_entry_on() {
     source.reopen();
     assert!(!creates(&mut source, 4));
     // A restore begins at an older image, and reads the same entries in the same way.
-    source.head = block_on(Head::open(source.blocks.clone(), during)).unwrap();
+    source.head = block_on(Head::open(source.head.blocks(), during)).unwrap();
     assert!(creates(&mut source, 5));
     compatible(&mut source, doc! { "version": "8.1" });
     assert!(!creates(&mut source, 6));

@@ -3,23 +3,18 @@
 use std::sync::Arc;
 
 use bson::doc;
-use headwater_model::Incarnation;
 use headwater_store::memory_blocks::MemoryBlocks;
 
 use crate::error::HeadError;
-use crate::head::{Begin, Count, Head};
-use crate::test_support::{at, block_on, bson_uuid, entry, uuid};
+use crate::head::{Count, Head};
+use crate::test_support::{block_on, bson_uuid, entry, image_of, new_head, uuid};
 
 /// The documents of one collection are kept, those of the other are counted: over inserts, updates, replacements and
 /// deletes, before and after the image.
 #[test]
 fn what_is_not_kept_is_counted() {
     let blocks = Arc::new(MemoryBlocks::new());
-    let begin = Begin {
-        tail_after: at(1),
-        begin_applying: at(1),
-    };
-    let mut head = Head::new(blocks.clone(), "6.0.5", begin).unwrap();
+    let mut head = new_head(blocks.clone(), "6.0.5");
     let mut clock = 1;
     let mut next = |op: &str, collection: u8, o, more| {
         clock += 1;
@@ -35,14 +30,13 @@ fn what_is_not_kept_is_counted() {
         }
     }
     let image = block_on(async {
-        let set = headwater_model::ReplicaSetId::new("shop".parse().unwrap(), "rs0").unwrap();
         // The image holds a stack of layers, like that of a busy head.
         let flushed = head.begin_flush().unwrap().run(blocks.clone()).await.unwrap();
         head.finish_flush(flushed);
         for id in 0..10 {
             head.apply(next("d", 2, doc! { "_id": id }, doc! {})).unwrap();
         }
-        head.image(&set, Incarnation(1)).await.unwrap()
+        image_of(&mut head).await
     });
     let mut part = block_on(Head::open_part(
         blocks,

@@ -2,17 +2,12 @@
 
 use std::sync::Arc;
 
-use bson::{Document, doc, rawdoc};
+use bson::{doc, rawdoc};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_store::memory_blocks::MemoryBlocks;
 
-use crate::head::{Begin, Head};
-use crate::test_support::{at, block_on, entry, key_of, raw, uuid};
-
-fn apply(head: &mut Head, op: &str, o: Document, more: Document) {
-    let next = head.applied().ts.0 + 1;
-    head.apply(entry(next, op, Some(uuid(1)), o, more)).unwrap();
-}
+use crate::head::Head;
+use crate::test_support::{apply, block_on, key_of, new_head, raw, uuid};
 
 fn add_field(head: &mut Head, id: i32, field: &str) {
     let diff = doc! { "$v": 2, "diff": { "i": { field: true } } };
@@ -21,11 +16,7 @@ fn add_field(head: &mut Head, id: i32, field: &str) {
 
 /// A head with the documents 1, 2 and 3.
 fn head() -> Head {
-    let begin = Begin {
-        tail_after: at(1),
-        begin_applying: at(1),
-    };
-    let mut head = Head::new(Arc::new(MemoryBlocks::new()), "6.0.5", begin).unwrap();
+    let mut head = new_head(Arc::new(MemoryBlocks::new()), "6.0.5");
     apply(&mut head, "c", doc! { "create": "c" }, doc! {});
     (1..=3).for_each(|id| apply(&mut head, "i", doc! { "_id": id, "v": "wrong" }, doc! {}));
     head

@@ -12,7 +12,7 @@ use crate::compact::MissingDocument;
 use crate::error::{HeadError, HeadFault};
 use crate::head::{Begin, Head};
 use crate::image::Image;
-use crate::test_support::{at, block_on, bson_uuid, entry, key_of, raw, uuid};
+use crate::test_support::{at, block_on, bson_uuid, entry, image_of, key_of, raw, uuid};
 
 struct Fixture {
     blocks: Arc<MemoryBlocks>,
@@ -21,23 +21,20 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn starting(begin: Begin) -> Fixture {
+    fn starting(version: &str, begin_applying: Optime) -> Fixture {
         let blocks = Arc::new(MemoryBlocks::new());
-        let head = Head::new(blocks.clone(), "6.0.5", begin).unwrap();
-        Fixture {
-            blocks,
-            head,
-            clock: begin.tail_after.ts.0,
-        }
+        let begin = Begin {
+            tail_after: at(1),
+            begin_applying,
+        };
+        let head = Head::new(blocks.clone(), version, begin).unwrap();
+        Fixture { blocks, head, clock: 1 }
     }
 
     /// A head that has collection 1.
     fn new() -> Fixture {
-        let mut fixture = Fixture::starting(Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        });
-        fixture.apply("c", Some(1), doc! { "create": "c" }, doc! {});
+        let mut fixture = Fixture::starting("6.0.5", at(1));
+        fixture.command(1, doc! { "create": "c" });
         fixture
     }
 
@@ -50,6 +47,14 @@ impl Fixture {
         self.head
             .apply(entry(self.clock, op, collection.map(uuid), o, more))
             .unwrap();
+    }
+
+    fn command(&mut self, collection: u8, o: Document) {
+        self.apply("c", Some(collection), o, doc! {});
+    }
+
+    fn transact(&mut self, of: i64, previous: u64, o: Document) {
+        self.apply("c", None, o, transaction(of, previous));
     }
 
     fn insert(&mut self, id: i32, value: &str) {
@@ -93,7 +98,7 @@ impl Fixture {
     }
 
     fn image(&mut self) -> Image {
-        block_on(self.head.image(&"shop/rs0".parse().unwrap(), Incarnation(1))).unwrap()
+        block_on(image_of(&mut self.head))
     }
 
     fn reopen(&mut self) {
@@ -118,19 +123,9 @@ fn inner_insert(id: i32) -> Document {
 #[test]
 fn an_image_written_inside_transactions_continues_them() {
     let mut fixture = Fixture::new();
-    fixture.apply(
-        "c",
-        None,
-        doc! { "applyOps": [inner_insert(1)], "partialTxn": true },
-        transaction(1, 0),
-    );
+    fixture.transact(1, 0, doc! { "applyOps": [inner_insert(1)], "partialTxn": true });
     let first = fixture.clock;
-    fixture.apply(
-        "c",
-        None,
-        doc! { "applyOps": [inner_insert(2)], "prepare": true },
-        transaction(2, 0),
-    );
+    fixture.transact(2, 0, doc! { "applyOps": [inner_insert(2)], "prepare": true });
     let prepared = fixture.clock;
     fixture.insert(10, "plain");
     let image = fixture.image();
@@ -138,17 +133,12 @@ fn an_image_written_inside_transactions_continues_them() {
     assert_eq!(image.totals.collections, 1);
     fixture.reopen();
     assert_eq!((fixture.get(1), fixture.get(2)), (None, None));
-    fixture.apply(
-        "c",
-        None,
-        doc! { "applyOps": [inner_insert(3)], "count": 2i64 },
-        transaction(1, first),
-    );
+    fixture.transact(1, first, doc! { "applyOps": [inner_insert(3)], "count": 2i64 });
     assert!(fixture.get(1).is_some() && fixture.get(3).is_some() && fixture.get(2).is_none());
     fixture.reopen();
     let commit =
         doc! { "commitTransaction": 1, "commitTimestamp": bson::Timestamp { time: 0, increment: prepared as u32 } };
-    fixture.apply("c", None, commit, transaction(2, prepared));
+    fixture.transact(2, prepared, commit);
     assert!(fixture.get(2).is_some() && fixture.get(10).is_some());
     let image = fixture.image();
     assert_eq!((image.replay_from, image.open_transactions), (at(fixture.clock), None));
@@ -159,7 +149,7 @@ fn a_transaction_belongs_to_the_cluster_time_at_which_it_commits_wherever_its_co
     let mut fixture = Fixture::new();
     let prepare = |fixture: &mut Fixture, id: i32| {
         let parts = doc! { "applyOps": [inner_insert(id)], "prepare": true };
-        fixture.apply("c", None, parts, transaction(i64::from(id), 0));
+        fixture.transact(i64::from(id), 0, parts);
         fixture.clock
     };
     let (within, beyond, gone) = (
@@ -208,22 +198,14 @@ fn a_transaction_belongs_to_the_cluster_time_at_which_it_commits_wherever_its_co
 
 #[test]
 fn entries_the_scan_has_read_only_count_as_the_beginning_of_transactions() {
-    let mut fixture = Fixture::starting(Begin {
-        tail_after: at(1),
-        begin_applying: at(3),
-    });
-    fixture.apply(
-        "c",
-        None,
-        doc! { "applyOps": [inner_insert(2)], "prepare": true },
-        transaction(2, 0),
-    );
-    fixture.apply("c", Some(1), doc! { "create": "c" }, doc! {});
+    let mut fixture = Fixture::starting("6.0.5", at(3));
+    fixture.transact(2, 0, doc! { "applyOps": [inner_insert(2)], "prepare": true });
+    fixture.command(1, doc! { "create": "c" });
     assert_eq!(fixture.head.collections().count(), 0, "position 3 is not applied");
-    fixture.apply("c", Some(1), doc! { "create": "c" }, doc! {});
+    fixture.command(1, doc! { "create": "c" });
     fixture.reopen();
     let commit = doc! { "commitTransaction": 1, "commitTimestamp": bson::Timestamp { time: 0, increment: 2 } };
-    fixture.apply("c", None, commit, transaction(2, 2));
+    fixture.transact(2, 2, commit);
     assert!(fixture.get(2).is_some());
 }
 
@@ -240,7 +222,7 @@ fn an_image_shows_its_own_instant_though_entries_are_applied_while_it_is_written
         .unwrap();
     fixture.update(1, "v", "after");
     fixture.insert(2, "after");
-    fixture.apply("c", Some(9), doc! { "create": "later" }, doc! {});
+    fixture.command(9, doc! { "create": "later" });
     let (image, flushed) = block_on(job.run(fixture.blocks())).unwrap();
     fixture.head.finish_flush(flushed);
     assert_eq!(fixture.get(1), Some(raw(&doc! { "_id": 1, "v": "after" })));
@@ -292,16 +274,11 @@ fn definitions_follow_the_oplog_and_survive_an_image() {
     let index = doc! { "v": 2, "key": { "a": 1 }, "name": "a_1" };
     let mut create = doc! { "createIndexes": "c" };
     create.extend(index.clone());
-    fixture.apply("c", Some(1), create, doc! {});
+    fixture.command(1, create);
     let validator = doc! { "a": { "$exists": true } };
-    fixture.apply(
-        "c",
-        Some(1),
-        doc! { "collMod": "c", "validator": validator.clone() },
-        doc! {},
-    );
+    fixture.command(1, doc! { "collMod": "c", "validator": validator.clone() });
     let rename = doc! { "renameCollection": "db.c", "to": "other.d.e", "stayTemp": false };
-    fixture.apply("c", Some(1), rename, doc! {});
+    fixture.command(1, rename);
     fixture.reopen();
     let collection = fixture.head.collection(uuid(1)).unwrap();
     assert_eq!(collection.namespace().to_string(), "other.d.e");
@@ -309,7 +286,7 @@ fn definitions_follow_the_oplog_and_survive_an_image() {
     assert_eq!(collection.indexes()[1], raw(&index));
     let options: Document = bson::deserialize_from_slice(collection.options()).unwrap();
     assert_eq!(options.get_document("validator").unwrap(), &validator);
-    fixture.apply("c", Some(1), doc! { "dropIndexes": "c", "index": "a_1" }, doc! {});
+    fixture.command(1, doc! { "dropIndexes": "c", "index": "a_1" });
     assert_eq!(fixture.head.collection(uuid(1)).unwrap().indexes().len(), 1);
 }
 
@@ -395,7 +372,7 @@ fn memory_is_accounted_for_and_given_back() {
     fixture.flush();
     assert_eq!(fixture.head.memtable_bytes(), 0);
     fixture.insert(1, "x");
-    fixture.apply("c", Some(1), doc! { "drop": "c" }, doc! {});
+    fixture.command(1, doc! { "drop": "c" });
     assert_eq!(fixture.head.memtable_bytes(), 0);
 }
 
@@ -510,23 +487,8 @@ fn every_job_and_every_reading_may_move_between_threads() {
 
 #[test]
 fn what_falls_out_of_a_capped_collection_unlogged_falls_out_of_the_copy_too() {
-    let mut fixture = Fixture::new();
-    fixture.head = Head::new(
-        fixture.blocks(),
-        "4.4.2",
-        Begin {
-            tail_after: at(1),
-            begin_applying: at(1),
-        },
-    )
-    .unwrap();
-    fixture.clock = 1;
-    fixture.apply(
-        "c",
-        Some(1),
-        doc! { "create": "c", "capped": true, "size": 4096, "max": 3 },
-        doc! {},
-    );
+    let mut fixture = Fixture::starting("4.4.2", at(1));
+    fixture.command(1, doc! { "create": "c", "capped": true, "size": 4096, "max": 3 });
     for id in [1, 2, 3, 4] {
         fixture.insert(id, "a");
     }
@@ -558,12 +520,7 @@ fn what_falls_out_of_a_capped_collection_unlogged_falls_out_of_the_copy_too() {
 #[test]
 fn what_a_scan_read_of_a_capped_collection_comes_into_the_order_of_the_oplog() {
     let mut fixture = Fixture::new();
-    fixture.apply(
-        "c",
-        Some(2),
-        doc! { "create": "ring", "capped": true, "size": 4096 },
-        doc! {},
-    );
+    fixture.command(2, doc! { "create": "ring", "capped": true, "size": 4096 });
     let put = |fixture: &mut Fixture, id: i32| fixture.apply("i", Some(2), doc! { "_id": id }, doc! {});
     // The collection as the scan read it…
     for id in [1, 2, 3] {
@@ -585,17 +542,9 @@ fn what_a_scan_read_of_a_capped_collection_comes_into_the_order_of_the_oplog() {
 
 #[test]
 fn a_document_that_may_contain_a_replayed_set_is_replaced_in_its_place_until_no_set_overlaps_the_read() {
-    let mut fixture = Fixture::starting(Begin {
-        tail_after: at(1),
-        begin_applying: at(1),
-    });
+    let mut fixture = Fixture::starting("6.0.5", at(1));
     fixture.head.scanned_until(at(7));
-    fixture.apply(
-        "c",
-        Some(1),
-        doc! { "create": "c", "capped": true, "size": 4096 },
-        doc! {},
-    );
+    fixture.command(1, doc! { "create": "c", "capped": true, "size": 4096 });
     let set = |fixture: &mut Fixture, id: i32| {
         fixture.apply("u", Some(1), doc! { "$set": { "s": 1 } }, doc! { "o2": { "_id": id } });
     };

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Incarnation, Namespace};
-use headwater_store::blocks::Blocks;
+use headwater_model::{CollectionUuid, Namespace};
 use headwater_store::memory_blocks::MemoryBlocks;
 use serde_json::{Value, json};
 
-use crate::head::{Begin, Head};
+use crate::head::Head;
 use crate::image::Image;
-use crate::test_support::{at, block_on, entry};
+use crate::test_support::{block_on, entry, image_of, new_head};
 
 /// An operation on the server, its oplog entries, and what the server showed afterwards.
 struct Step {
@@ -115,20 +114,13 @@ fn shortened(doc: &[u8]) -> String {
 }
 
 struct Copy {
-    blocks: Arc<dyn Blocks>,
     head: Head,
 }
 
 impl Copy {
     /// A copy with the collections that existed before the first step.
     fn begun(before: &[Shown]) -> Copy {
-        let blocks: Arc<dyn Blocks> = Arc::new(MemoryBlocks::new());
-        let (tail_after, begin_applying) = (at(1), at(1));
-        let begin = Begin {
-            tail_after,
-            begin_applying,
-        };
-        let mut head = Head::new(blocks.clone(), "4.4.2", begin).unwrap();
+        let mut head = new_head(Arc::new(MemoryBlocks::new()), "4.4.2");
         let mut clock = 1;
         let mut apply = |shown: &Shown, op: &str, ns: String, o: Document| {
             clock += 1;
@@ -147,7 +139,7 @@ impl Copy {
                 );
             }
         }
-        Copy { blocks, head }
+        Copy { head }
     }
 
     fn apply(&mut self, step: &Step) {
@@ -159,23 +151,22 @@ impl Copy {
     /// Compacts each collection into one layer.
     fn compact(&mut self) {
         if let Some(job) = self.head.begin_flush() {
-            let done = block_on(job.run(self.blocks.clone())).unwrap();
+            let done = block_on(job.run(self.head.blocks())).unwrap();
             self.head.finish_flush(done);
         }
         for job in self.head.force_compaction() {
-            let done = block_on(job.run(self.blocks.clone())).unwrap();
+            let done = block_on(job.run(self.head.blocks())).unwrap();
             self.head.finish_compaction(done);
         }
     }
 
     fn image(&mut self) -> Image {
-        block_on(self.head.image(&"shop/rs0".parse().unwrap(), Incarnation(1))).unwrap()
+        block_on(image_of(&mut self.head))
     }
 
     fn of(&self, image: Image) -> Copy {
-        let blocks = self.blocks.clone();
-        let head = block_on(Head::open(blocks.clone(), image)).unwrap();
-        Copy { blocks, head }
+        let head = block_on(Head::open(self.head.blocks(), image)).unwrap();
+        Copy { head }
     }
 
     /// Compares what a restore of this instant would give with what the server had.
