@@ -28,7 +28,7 @@ impl Addresses {
     /// The address of a member.
     pub fn of(&self, member: u64) -> Option<String> {
         let moved = self.moved.lock().get(&member).cloned();
-        moved.or_else(|| self.lock().get(&member).cloned())
+        moved.or_else(|| self.known.lock().get(&member).cloned())
     }
 
     /// The members that were found at another address than the control state has. These addresses take precedence.
@@ -43,7 +43,7 @@ impl Addresses {
 
     /// Adds or replaces addresses; those of other members stay.
     pub fn know(&self, addresses: impl IntoIterator<Item = (u64, String)>) {
-        self.lock().extend(addresses);
+        self.known.lock().extend(addresses);
     }
 
     /// Takes over the addresses in the control state. Until it has any, those of the Raft membership are used. The address
@@ -55,15 +55,11 @@ impl Addresses {
         match nodes.is_empty() {
             true => self.know(control.members().into_iter().map(|(id, address)| (id.0, address))),
             false => {
-                let mut known = self.lock();
+                let mut known = self.known.lock();
                 // The numbers of `--join` are above those of all nodes. They stay, since nodes may swap addresses.
                 known.retain(|id, address| *id > state.last_node || nodes.values().all(|present| present != address));
                 known.extend(nodes);
             }
         }
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, String>> {
-        self.known.lock()
     }
 }

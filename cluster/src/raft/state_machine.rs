@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::disk::{Disk, DiskError};
@@ -77,10 +77,6 @@ impl StateMachine {
         self.0.covered.subscribe()
     }
 
-    fn applied(&self) -> MutexGuard<'_, Applied> {
-        self.0.applied.lock()
-    }
-
     async fn keep(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
         let _one = self.0.writing.lock().await;
         image::write(&self.0.disk, MetaRecord::from(meta), data).await?;
@@ -96,7 +92,7 @@ impl StateMachine {
     async fn install(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
         let installed = applied_from(meta, data)?;
         self.keep(meta, data).await?;
-        let mut applied = self.applied();
+        let mut applied = self.0.applied.lock();
         *applied = installed;
         self.0.published.send_replace(applied.state.clone());
         Ok(())
@@ -133,7 +129,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        let applied = self.applied();
+        let applied = self.0.applied.lock();
         Ok((applied.last, applied.membership.clone()))
     }
 
@@ -142,7 +138,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut applied = self.applied();
+        let mut applied = self.0.applied.lock();
         let answers = entries.into_iter().map(|entry| applied.carry_out(entry)).collect();
         self.0.published.send_replace(applied.state.clone());
         Ok(answers)
@@ -151,7 +147,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
             machine: self.clone(),
-            applied: self.applied().clone(),
+            applied: self.0.applied.lock().clone(),
         }
     }
 

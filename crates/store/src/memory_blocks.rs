@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::BlockId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::blocks::Blocks;
 use crate::objects::StoreError;
@@ -30,8 +30,6 @@ pub struct Traffic {
     pub new_blocks: u64,
     /// Their raw bytes.
     pub new_bytes: u64,
-    /// Blocks that were there already when they were put.
-    pub known_blocks: u64,
     /// Blocks read.
     pub reads: u64,
 }
@@ -44,12 +42,12 @@ impl MemoryBlocks {
 
     /// The counts so far.
     pub fn traffic(&self) -> Traffic {
-        self.state().traffic
+        self.state.lock().traffic
     }
 
     /// How many blocks there are.
     pub fn len(&self) -> usize {
-        self.state().blocks.len()
+        self.state.lock().blocks.len()
     }
 
     /// Whether there are no blocks.
@@ -59,13 +57,7 @@ impl MemoryBlocks {
 
     /// Removes a block, as a damaged disk would.
     pub fn lose(&self, id: BlockId) {
-        self.state().blocks.remove(&id);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Every critical section leaves the map consistent, so a panic of another thread that held the lock does no
-        // harm.
-        self.state.lock()
+        self.state.lock().blocks.remove(&id);
     }
 }
 
@@ -73,19 +65,18 @@ impl MemoryBlocks {
 impl Blocks for MemoryBlocks {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
         let id = BlockId(*blake3::hash(&raw).as_bytes());
-        let mut state = self.state();
-        if state.blocks.contains_key(&id) {
-            state.traffic.known_blocks += 1;
-        } else {
-            state.traffic.new_blocks += 1;
-            state.traffic.new_bytes += raw.len() as u64;
-            state.blocks.insert(id, raw);
-        }
+        let mut state = self.state.lock();
+        let State { blocks, traffic } = &mut *state;
+        blocks.entry(id).or_insert_with(|| {
+            traffic.new_blocks += 1;
+            traffic.new_bytes += raw.len() as u64;
+            raw
+        });
         Ok(id)
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.traffic.reads += 1;
         state
             .blocks
@@ -95,7 +86,7 @@ impl Blocks for MemoryBlocks {
     }
 
     fn contains(&self, id: BlockId) -> bool {
-        self.state().blocks.contains_key(&id)
+        self.state.lock().blocks.contains_key(&id)
     }
 
     async fn flush(&self) -> Result<(), StoreError> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headwater_host::real::read_text;
 use headwater_host::{Blocking, blocking};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long the content is used before the file is read again. A renewed key is written minutes before the old one
@@ -65,7 +65,7 @@ impl<T: Send + Sync + 'static> SecretFile<T> {
     /// The present content of the file.
     pub async fn current(&self) -> Arc<T> {
         let before = {
-            let mut known = self.known();
+            let mut known = self.known.lock();
             if known.looked.elapsed() < CHECK_INTERVAL {
                 return known.value.clone();
             }
@@ -80,7 +80,7 @@ impl<T: Send + Sync + 'static> SecretFile<T> {
             Ok((hash != before).then(|| (hash, read(&text))))
         });
         let found = found.await;
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let fault = match found {
             Ok(None) => None,
             Ok(Some((text, Ok(value)))) => {
@@ -96,10 +96,6 @@ impl<T: Send + Sync + 'static> SecretFile<T> {
         }
         known.fault = fault;
         known.value.clone()
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known<T>> {
-        self.known.lock()
     }
 }
 
@@ -130,7 +126,7 @@ mod tests {
         std::fs::write(&path, "old\n").unwrap();
         let blocking = Host::real().unwrap().blocking;
         let file = SecretFile::open(&path, blocking.clone(), first_line).unwrap();
-        let later = || file.known().looked -= CHECK_INTERVAL;
+        let later = || file.known.lock().looked -= CHECK_INTERVAL;
         for (text, due) in [
             (Some("new\n"), "new"),
             (Some(""), "new"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::backend::split::{StoreSelector, place};
@@ -27,13 +27,9 @@ struct Refused {
 pub struct Space(Mutex<BTreeMap<StoreSelector, Refused>>);
 
 impl Space {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<StoreSelector, Refused>> {
-        self.0.lock()
-    }
-
     /// For how long the store has been full; `None` while it has space.
     pub fn full_for(&self) -> Option<Duration> {
-        let refused = self.lock();
+        let refused = self.0.lock();
         let lasting = refused.values().filter(|refused| refused.last.elapsed() < OVER_AFTER);
         lasting.map(|refused| refused.since.elapsed()).max()
     }
@@ -41,7 +37,7 @@ impl Space {
     /// Records the outcome of a write of so many bytes.
     pub fn record<T>(&self, key: &str, bytes: usize, outcome: &Result<T, StoreError>) {
         let (now, place) = (Instant::now(), place(key));
-        let mut refused = self.lock();
+        let mut refused = self.0.lock();
         match (outcome, refused.get_mut(&place)) {
             (Err(StoreError::Full(_)), Some(known)) if now - known.last < OVER_AFTER => {
                 known.last = now;

@@ -43,12 +43,6 @@ impl BlockCache {
             self.bytes -= oldest.len() + OVERHEAD;
         }
     }
-
-    /// Bytes held, overhead included.
-    #[cfg(test)]
-    fn bytes(&self) -> usize {
-        self.bytes
-    }
 }
 
 #[cfg(test)]
@@ -69,7 +63,7 @@ mod tests {
         cache.insert(id(8), vec![8; 1000 - OVERHEAD].into());
         assert!(cache.get(&id(0)).is_some());
         assert!(cache.get(&id(1)).is_none());
-        assert_eq!(cache.bytes(), 8000);
+        assert_eq!(cache.bytes, 8000);
     }
 
     #[test]

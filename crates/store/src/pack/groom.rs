@@ -136,7 +136,7 @@ impl PackStore {
 
     /// The number of packs, and their stored bytes.
     pub async fn stored_size(&self) -> Result<(u64, u64), StoreError> {
-        let packs = self.inner.objects.list(&self.inner.folder).await?;
+        let packs = self.packs().await?;
         Ok((packs.len() as u64, packs.iter().map(|pack| pack.size).sum()))
     }
 
@@ -158,9 +158,7 @@ impl PackStore {
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        if let Some(fence) = &self.inner.fence {
-            fence.check().await?;
-        }
+        self.inner.check_fence().await?;
         // The pack has no living blocks. Forget it before the delete: even a failed delete may remove it, and no check
         // may then miss it.
         self.inner.state().forget(key);
@@ -172,7 +170,8 @@ impl LiveBlockScan {
     /// Marks a block that something living refers to. An unknown block is an error: a groom that does not know all
     /// living blocks must stop.
     pub fn mark(&self, id: BlockId) -> Result<(), StoreError> {
-        if self.store.inner.state().mark(&id) {
+        // During a scan, a lookup marks the block.
+        if self.store.inner.state().contains(&id) {
             Ok(())
         } else {
             Err(self.unknown(id))
@@ -192,7 +191,7 @@ impl LiveBlockScan {
     /// How much of each pack is alive by the marks so far. Packs with lost blocks are left out: they are kept, because
     /// another tool may be able to read more of them.
     pub async fn weigh(&self) -> Result<Vec<PackWeight>, StoreError> {
-        let listed = self.store.inner.objects.list(&self.store.inner.folder).await?;
+        let listed = self.store.packs().await?;
         let sizes: BTreeMap<String, u64> = listed.into_iter().map(|object| (object.key, object.size)).collect();
         let state = self.store.inner.state();
         let living = state.living();

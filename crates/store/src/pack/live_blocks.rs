@@ -91,11 +91,6 @@ impl State {
         self.live_blocks = None;
     }
 
-    /// Marks a block as alive; returns whether it is known.
-    pub(super) fn mark(&mut self, id: &BlockId) -> bool {
-        self.contains(id)
-    }
-
     /// Marks a block with children; returns whether these have to be marked now. `None` if the block is not known.
     pub(super) fn enter(&mut self, id: &BlockId) -> Option<bool> {
         let Some(row) = self.table.number(id) else {

@@ -322,7 +322,6 @@ impl State {
     pub fn stats(&self) -> PackStats {
         PackStats {
             packs: self.known.len() as u64,
-            damaged_packs: self.damaged.len() as u64,
             blocks: self.table.len() as u64,
             pending_blocks: self.pending.len() as u64,
             index_memory: self.table.memory() as u64,

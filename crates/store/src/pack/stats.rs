@@ -5,8 +5,6 @@
 pub struct PackStats {
     /// Readable packs.
     pub packs: u64,
-    /// Packs whose index is damaged: their blocks count as absent, and are stored again when they are put again.
-    pub damaged_packs: u64,
     /// Durable blocks.
     pub blocks: u64,
     /// Raw bytes of the durable blocks.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use headwater_host::Entropy;
 use headwater_model::{DataKeyId, DeploymentName, MasterKeyId, WrappedKey};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::secret::{DataKey, MasterKey, Secret};
@@ -94,10 +94,6 @@ impl Keyring {
         }))
     }
 
-    fn opened(&self) -> MutexGuard<'_, BTreeMap<KeyName, Arc<DataKey>>> {
-        self.0.opened.lock()
-    }
-
     async fn master(&self, deployment: &DeploymentName, id: &MasterKeyId) -> Result<MasterKey, StoreError> {
         let master = self.0.masters.key(id).await;
         master.map_err(|fault| locked(deployment, format!("master key {id} is needed: {fault}")))
@@ -123,7 +119,7 @@ impl Keyring {
     /// The data key of a deployment. [`StoreError::Locked`] if its master key is missing or is a different one.
     pub async fn open(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<Arc<DataKey>, StoreError> {
         let place = (deployment.clone(), wrapped.key);
-        let known = || self.opened().get(&place).cloned();
+        let known = || self.0.opened.lock().get(&place).cloned();
         if let Some(key) = known() {
             return Ok(key);
         }
@@ -139,7 +135,7 @@ impl Keyring {
         match self.unwrap(deployment, wrapped).await {
             Ok(key) => {
                 let key = Arc::new(key);
-                self.opened().insert(place, key.clone());
+                self.0.opened.lock().insert(place, key.clone());
                 Ok(key)
             }
             Err(why) => {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::Entropy;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::format::{self, CHUNK, SALT, SealFault, Span};
 use super::secret::DataKey;
@@ -52,15 +52,11 @@ impl SealedObjects {
         format::seal(&self.key, name, &salt, plain).map_err(|fault| StoreError::refused(name, fault))
     }
 
-    fn lengths(&self) -> MutexGuard<'_, HashMap<u128, u64>> {
-        self.lengths.lock()
-    }
-
     fn remember(&self, name: &str, sealed: u64) {
         if sealed <= CHUNK as u64 {
             return;
         }
-        let mut lengths = self.lengths();
+        let mut lengths = self.lengths.lock();
         if lengths.len() >= LENGTHS_MAX {
             lengths.clear();
         }
@@ -75,7 +71,7 @@ impl SealedObjects {
     }
 
     fn remembered(&self, name: &str) -> Option<u64> {
-        self.lengths().get(&hash(name)).copied()
+        self.lengths.lock().get(&hash(name)).copied()
     }
 
     /// The present sealed length.
@@ -116,7 +112,7 @@ impl Objects for SealedObjects {
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
         let sealed = self.seal(key, &bytes)?;
         let len = sealed.len() as u64;
-        self.lengths().remove(&hash(key));
+        self.lengths.lock().remove(&hash(key));
         self.objects.put(key, sealed).await?;
         self.remember(key, len);
         Ok(())
@@ -154,7 +150,7 @@ impl Objects for SealedObjects {
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        self.lengths().remove(&hash(key));
+        self.lengths.lock().remove(&hash(key));
         self.objects.delete(key).await
     }
 

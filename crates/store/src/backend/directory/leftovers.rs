@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The folder for temporary files of this process.
 pub struct Scratch {
@@ -53,13 +53,13 @@ impl Scratch {
 
     /// The path of a temporary file.
     pub fn path(&self, number: u64) -> PathBuf {
-        self.own().folder.join(format!("{number:x}"))
+        self.own.lock().folder.join(format!("{number:x}"))
     }
 
     /// Creates a new folder if the present one is gone. Fails if the root is not the same directory any more, such as
     /// the empty mount point of a file system that is gone: files written there would not be in the store.
     pub fn renew(&self) -> io::Result<()> {
-        let mut own = self.own();
+        let mut own = self.own.lock();
         if own.folder.join("lock").exists() {
             return Ok(());
         }
@@ -76,16 +76,12 @@ impl Scratch {
         *own = make_own(&all)?;
         Ok(())
     }
-
-    fn own(&self) -> MutexGuard<'_, Own> {
-        self.own.lock()
-    }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
         // If this fails, the next process that opens the store removes the folder.
-        let _ = remove(&self.own().folder);
+        let _ = remove(&self.own.lock().folder);
     }
 }
 
