@@ -131,6 +131,15 @@ pub fn check_prefix(prefix: &str) -> Result<(), StoreError> {
     }
 }
 
+/// Fails with [`StoreError::Damaged`] if a range does not lie within an object of `size` bytes.
+pub(crate) fn check_range(key: &str, range: &Range<u64>, size: u64) -> Result<(), StoreError> {
+    if range.start <= range.end && range.end <= size {
+        return Ok(());
+    }
+    let detail = format!("{range:?} is outside of its {size} bytes");
+    Err(StoreError::damaged(key, detail))
+}
+
 /// Whether `put_new` wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put {

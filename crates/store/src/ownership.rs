@@ -28,8 +28,12 @@ const RULE: &str = "check whether a lifecycle rule deletes old objects there. Ba
 
 /// The cluster that the store belongs to; `None` if it has no claim.
 pub async fn owner(objects: &dyn Objects) -> Result<Option<String>, StoreError> {
-    match objects.get(KEY).await {
-        Ok(bytes) => json_record::open(KIND, KEY, &bytes).map(Some),
+    read_record(objects, KIND, KEY).await
+}
+
+async fn read_record(objects: &dyn Objects, kind: &str, key: &str) -> Result<Option<String>, StoreError> {
+    match objects.get(key).await {
+        Ok(bytes) => json_record::open(kind, key, &bytes).map(Some),
         Err(StoreError::NotFound(_)) => Ok(None),
         Err(error) => Err(error),
     }
@@ -39,16 +43,17 @@ pub async fn owner(objects: &dyn Objects) -> Result<Option<String>, StoreError> 
 pub async fn write_owner(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
     let record = json_record::seal(KIND, &cluster)?;
     objects.put_new(KEY, record).await?;
-    match owner(objects).await? {
-        Some(owner) if owner == cluster => Ok(()),
-        owner => Err(another(owner.as_deref().unwrap_or_default())),
-    }
+    require_owner(objects, cluster).await
 }
 
 /// Claims the store for `cluster` although it belongs to another one: for a cluster that is recovered from it. Daemons
 /// of the former cluster find that the store is no longer theirs.
 pub async fn take_over(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
     objects.put(KEY, json_record::seal(KIND, &cluster)?).await?;
+    require_owner(objects, cluster).await
+}
+
+async fn require_owner(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
     match owner(objects).await? {
         Some(owner) if owner == cluster => Ok(()),
         owner => Err(another(owner.as_deref().unwrap_or_default())),
@@ -187,11 +192,7 @@ pub async fn mark_moved(objects: &dyn Objects, part: &str, to: &str) -> Result<(
 
 /// Where a part was moved, if it is no longer stored here.
 pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<String>, StoreError> {
-    match objects.get(&left_key(part)).await {
-        Ok(bytes) => json_record::open(LEFT, &left_key(part), &bytes).map(Some),
-        Err(StoreError::NotFound(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
+    read_record(objects, LEFT, &left_key(part)).await
 }
 
 /// Records that the part is stored here again.

@@ -28,11 +28,7 @@ pub async fn announce(objects: &dyn Objects, needs: &Needs) -> Result<(), StoreE
 
 /// [`StoreError::Refused`] when the store needs a higher level than `level`, which version `own` has.
 pub async fn check(objects: &dyn Objects, level: u32, own: &str) -> Result<(), StoreError> {
-    let bytes = match objects.get(KEY).await {
-        Ok(bytes) => Ok(bytes),
-        Err(StoreError::NotFound(_)) => return Ok(()),
-        Err(error) => Err(error),
-    };
+    let bytes = objects.get(KEY).await;
     match bytes.and_then(|bytes| json_record::open::<Needs>(KIND, KEY, &bytes)) {
         Ok(needs) if needs.level > level => {
             let Needs { version, .. } = needs;
@@ -42,7 +38,7 @@ pub async fn check(objects: &dyn Objects, level: u32, own: &str) -> Result<(), S
             );
             Err(StoreError::refused(KEY, detail))
         }
-        Ok(_) => Ok(()),
+        Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
         // The requirement cannot be read, which is no reason to stop: every other object has its own format version.
         Err(error @ StoreError::Damaged { .. }) => {
             tracing::warn!("cannot read which version the store needs: {error}");

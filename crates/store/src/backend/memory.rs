@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
+use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix, check_range};
 
 /// The methods of [`Objects`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,33 +72,29 @@ impl MemoryObjects {
 
     /// Calls `hook` before every call from now on.
     pub fn set_hook(&self, hook: impl FnMut(Call<'_>) -> Fault + Send + 'static) {
-        self.lock().hook = Some(Box::new(hook));
+        self.state.lock().hook = Some(Box::new(hook));
     }
 
     /// Removes the hook.
     pub fn clear_hook(&self) {
-        self.lock().hook = None;
+        self.state.lock().hook = None;
     }
 
     /// The number of calls so far.
     pub fn calls(&self) -> u64 {
-        self.lock().calls
+        self.state.lock().calls
     }
 
     /// A copy of everything stored: what would be left if the process ended now.
     pub fn contents(&self) -> BTreeMap<String, Bytes> {
-        self.lock().objects.clone()
+        self.state.lock().objects.clone()
     }
 
     /// A new store with these contents.
     pub fn holding(contents: BTreeMap<String, Bytes>) -> Self {
         let store = MemoryObjects::new();
-        store.lock().objects = contents;
+        store.state.lock().objects = contents;
         store
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 
     fn call<T>(
@@ -107,7 +103,7 @@ impl MemoryObjects {
         key: &str,
         effect: impl FnOnce(&mut BTreeMap<String, Bytes>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let number = state.calls;
         state.calls += 1;
         let fault = state
@@ -156,12 +152,7 @@ impl Objects for MemoryObjects {
         check_key(key)?;
         self.call(Method::GetRange, key, |objects| {
             let whole = found(objects, key)?;
-            if range.start > range.end || range.end > whole.len() as u64 {
-                return Err(StoreError::damaged(
-                    key,
-                    format!("{range:?} is outside of its {} bytes", whole.len()),
-                ));
-            }
+            check_range(key, &range, whole.len() as u64)?;
             Ok(whole.slice(range.start as usize..range.end as usize))
         })
     }

@@ -204,12 +204,16 @@ impl OplogStore {
         if let Some((_, parts)) = kept.filter(|(kept, _)| *kept == key) {
             return Ok(parts);
         }
-        let from = segment.size.saturating_sub(segment::end_len(segment.slices));
-        let end = self.objects.get_range(&key, from..segment.size).await?;
-        let parts = segment::read_end(segment.size, &end).map_err(|e| StoreError::damaged(&key, e))?;
-        let parts = Arc::new(parts);
+        let parts = Arc::new(self.segment_end(&key, segment).await?);
         *self.segment.lock() = Some((key, parts.clone()));
         Ok(parts)
+    }
+
+    /// Reads the index of a segment from the store.
+    pub(super) async fn segment_end(&self, key: &str, segment: &SegmentRef) -> Result<Vec<Part>, StoreError> {
+        let from = segment.size.saturating_sub(segment::end_len(segment.slices));
+        let end = self.objects.get_range(key, from..segment.size).await?;
+        segment::read_end(segment.size, &end).map_err(|e| StoreError::damaged(key, e))
     }
 
     /// What to read for the entries after `after`: one slice, or the remaining slices of a segment.

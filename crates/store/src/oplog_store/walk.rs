@@ -107,16 +107,6 @@ impl OplogStore {
         }
         Ok((manifest.segments.len() as u64 + slices, faults))
     }
-
-    async fn segment_end(
-        &self,
-        key: &str,
-        segment: &super::index::SegmentRef,
-    ) -> Result<Vec<super::segment::Part>, StoreError> {
-        let from = segment.size.saturating_sub(super::segment::end_len(segment.slices));
-        let end = self.objects.get_range(key, from..segment.size).await?;
-        super::segment::read_end(segment.size, &end).map_err(|e| StoreError::damaged(key, e))
-    }
 }
 
 impl Walk {

@@ -36,7 +36,7 @@ pub use locks::{Extension, LockRule};
 pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
+use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix, check_range};
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
 const CONFLICTS: usize = 5;
@@ -114,11 +114,8 @@ impl BucketObjects {
 
     async fn read_range(&self, key: &str, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
         if range.start >= range.end {
-            let size = self.head(key, path).await?;
-            return match range.start == range.end && range.end <= size {
-                true => Ok(Bytes::new()),
-                false => Err(outside(key, &range, size)),
-            };
+            check_range(key, &range, self.head(key, path).await?)?;
+            return Ok(Bytes::new());
         }
         let options = self.reading(key)?.with_range(Some(range.clone()));
         let read = async { self.store.get_opts(path, options).await?.bytes().await };
@@ -134,10 +131,8 @@ impl BucketObjects {
             return Err(error);
         }
         // Services report an invalid range in different ways, and some return the part that exists.
-        match self.head(key, path).await? {
-            size if range.end > size => Err(outside(key, &range, size)),
-            _ => Err(error),
-        }
+        check_range(key, &range, self.head(key, path).await?)?;
+        Err(error)
     }
 
     async fn list_prefix(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
@@ -259,10 +254,6 @@ fn shortened(message: &str) -> String {
         .filter(|c| !c.is_control())
         .take(MESSAGE_MAX_CHARS)
         .collect()
-}
-
-fn outside(key: &str, range: &Range<u64>, size: u64) -> StoreError {
-    StoreError::damaged(key, format!("{range:?} is outside of its {size} bytes"))
 }
 
 #[async_trait]

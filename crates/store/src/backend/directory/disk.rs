@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::leftovers::Scratch;
 use crate::backend::read_only::rejected;
-use crate::objects::{ObjectMeta, Put, StoreError, check_key};
+use crate::objects::{ObjectMeta, Put, StoreError, check_key, check_range};
 
 /// The file with the keys of objects whose fsync failed, one on each line. It needs no fsync of its own: once the kernel has
 /// lost it, the kernel shows only durable objects too.
@@ -204,10 +204,8 @@ impl Disk {
     /// See [`crate::objects::Objects::get_range`]. The inner error is for a range that is not within the object.
     pub fn get_range(&self, key: &str, range: &Range<u64>) -> io::Result<Result<Bytes, StoreError>> {
         let mut file = File::open(self.root.join(key))?;
-        let size = file.metadata()?.len();
-        if range.start > range.end || range.end > size {
-            let detail = format!("{range:?} is outside of its {size} bytes");
-            return Ok(Err(StoreError::damaged(key, detail)));
+        if let Err(outside) = check_range(key, range, file.metadata()?.len()) {
+            return Ok(Err(outside));
         }
         let mut bytes = vec![0; (range.end - range.start) as usize];
         file.seek(SeekFrom::Start(range.start))?;

@@ -76,16 +76,7 @@ pub(super) async fn client(
     let options = options(place, password, &shown).await?;
     let seeds = options.hosts.iter().map(ToString::to_string).collect();
     let client = headwater_mongo::client(options).map_err(|message| refused(&shown, message))?;
-    let database = client.database(&place.database);
-    let objects = MongodbObjects {
-        objects: database.collection("objects"),
-        chunks: database.collection("chunks"),
-        pending: database.collection("pending"),
-        client,
-        database,
-        host: host.clone(),
-    };
-    Ok((objects, seeds))
+    Ok((MongodbObjects::new(client, &place.database, host.clone()), seeds))
 }
 
 async fn prepared(

@@ -94,6 +94,18 @@ enum ObjectBytes {
 }
 
 impl MongodbObjects {
+    fn new(client: Client, database: &str, host: Host) -> MongodbObjects {
+        let database = client.database(database);
+        MongodbObjects {
+            objects: database.collection("objects"),
+            chunks: database.collection("chunks"),
+            pending: database.collection("pending"),
+            client,
+            database,
+            host,
+        }
+    }
+
     /// Limits the time of an operation: a server that stopped responding must not block callers permanently.
     async fn within<T>(
         &self,
@@ -122,12 +134,12 @@ impl Objects for MongodbObjects {
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        self.within(key, self.read(key)).await
+        self.within(key, self.read(key, None)).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        self.within(key, self.read_range(key, range)).await
+        self.within(key, self.read(key, Some(range))).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {

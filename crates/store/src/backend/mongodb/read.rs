@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{BlobId, CHUNK_BYTES, MongodbObjects, ObjectBytes, ObjectHeader, failure};
-use crate::objects::{ObjectMeta, StoreError};
+use crate::objects::{ObjectMeta, StoreError, check_range};
 
 /// How long the server waits until its newest entry is committed.
 const COMMIT_WAIT_MS: i64 = 20_000;
@@ -37,25 +37,12 @@ pub(super) fn binary(bytes: &[u8]) -> Binary {
 }
 
 impl MongodbObjects {
-    pub(super) async fn read(&self, key: &str) -> Result<Bytes, StoreError> {
-        for _ in 0..REPLACED {
-            let found = self.find(key, ReadConcern::Everything).await?;
-            let found = found.ok_or_else(|| StoreError::NotFound(key.to_owned()))?;
-            match found.bytes {
-                ObjectBytes::Inline(bytes) => return Ok(bytes),
-                ObjectBytes::Apart(apart) => {
-                    if let Some(bytes) = self.read_blob(key, apart, 0..found.size, found.size).await? {
-                        return Ok(bytes);
-                    }
-                    self.must_be_replaced(key, apart).await?;
-                }
-            }
-        }
-        Err(StoreError::unavailable(key, "it keeps being replaced"))
-    }
-
-    pub(super) async fn read_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let mut sees = ReadConcern::Committed;
+    /// Reads a part of an object, or all of it.
+    pub(super) async fn read(&self, key: &str, part: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let mut sees = match part {
+            Some(_) => ReadConcern::Committed,
+            None => ReadConcern::Everything,
+        };
         for _ in 0..REPLACED {
             let found = match self.find(key, sees).await? {
                 None if sees == ReadConcern::Everything => return Err(StoreError::NotFound(key.to_owned())),
@@ -65,14 +52,12 @@ impl MongodbObjects {
                 }
                 Some(found) => found,
             };
-            if range.start > range.end || range.end > found.size {
-                let detail = format!("{range:?} is outside of its {} bytes", found.size);
-                return Err(StoreError::damaged(key, detail));
-            }
+            let range = part.clone().unwrap_or(0..found.size);
+            check_range(key, &range, found.size)?;
             match found.bytes {
                 ObjectBytes::Inline(bytes) => return Ok(bytes.slice(range.start as usize..range.end as usize)),
                 ObjectBytes::Apart(apart) => {
-                    if let Some(bytes) = self.read_blob(key, apart, range.clone(), found.size).await? {
+                    if let Some(bytes) = self.read_blob(key, apart, range, found.size).await? {
                         return Ok(bytes);
                     }
                     self.must_be_replaced(key, apart).await?;

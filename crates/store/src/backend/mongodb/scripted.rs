@@ -57,15 +57,7 @@ async fn scripted(
     let client = Client::with_uri_str(format!("mongodb://{address}/?replicaSet=s"))
         .await
         .unwrap();
-    let database = client.database("d");
-    MongodbObjects {
-        objects: database.collection("objects"),
-        chunks: database.collection("chunks"),
-        pending: database.collection("pending"),
-        client,
-        database,
-        host,
-    }
+    MongodbObjects::new(client, "d", host)
 }
 
 async fn converse(mut stream: TcpStream, own: String, commands: Commands, answer: Answer) {
