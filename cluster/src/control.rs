@@ -64,20 +64,14 @@ impl Control {
         node: NodeId,
         settings: Settings,
     ) -> Result<Control, ControlError> {
-        let Node {
-            mailbox,
-            state,
-            metrics,
-            server,
-            members,
-        } = Node::start(host, kv, node, settings).await?;
+        let started = Node::start(host, kv, node, settings).await?;
         Ok(Control {
             node,
-            mailbox,
-            state,
-            metrics,
-            server: Arc::new(server),
-            members: Arc::new(members),
+            mailbox: started.mailbox,
+            state: started.state,
+            metrics: started.metrics,
+            server: Arc::new(started.server),
+            members: Arc::new(started.members),
         })
     }
 

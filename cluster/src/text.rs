@@ -2,11 +2,7 @@
 
 /// Truncates `text` to at most `max` bytes, at the boundary of a character.
 pub(crate) fn shorten(text: &str, max: usize) -> String {
-    let mut end = max.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    text[..text.floor_char_boundary(max)].to_owned()
 }
 
 #[cfg(test)]

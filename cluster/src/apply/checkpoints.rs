@@ -38,15 +38,11 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         return Err(Response::refused(RefusalKind::NotReady, message));
     }
     let taken = state.checkpoints.get(name).is_some_and(|all| all.all.contains_key(id));
-    if taken
-        || state
-            .snapshots
-            .keys()
-            .any(|(set, other)| set.deployment() == name && other == id)
-    {
+    if taken || state.snapshots_of_deployment(name).any(|((_, other), _)| other == id) {
         let message = format!("{name} has another snapshot with the id {id}; choose a different id");
         return Err(Response::refused(RefusalKind::Conflict, message));
     }
+    let members = ready(state, name).map_err(|why| Response::refused(RefusalKind::NotReady, why))?;
     let part = |(set, incarnation)| {
         let part = Part {
             incarnation,
@@ -59,7 +55,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
     let checkpoint = Checkpoint {
         reason: reason.to_owned(),
         asked_ms,
-        members: ready(state, name)?.into_iter().map(part).collect(),
+        members: members.into_iter().map(part).collect(),
         outcome: Outcome::Open,
         attempt: 0,
         waits_for: None,
@@ -107,15 +103,17 @@ pub(crate) fn balancer_stopped(state: &mut State, name: &DeploymentName, quiet: 
 
 /// Begins the next attempt at a checkpoint.
 pub(crate) fn resume(state: &mut State, name: &DeploymentName, id: &SnapshotId, attempt: u32) -> Answer {
-    let all = state.checkpoints.get_mut(name);
-    let checkpoint = all.and_then(|all| all.all.get_mut(id));
-    match checkpoint {
+    match find(state, name, id) {
         Some(checkpoint) if checkpoint.outcome == Outcome::Open && checkpoint.attempt == attempt => {
             checkpoint.waits_for = None;
             Ok(Response::Done)
         }
         _ => Err(over(name, id)),
     }
+}
+
+fn find<'a>(state: &'a mut State, name: &DeploymentName, id: &SnapshotId) -> Option<&'a mut Checkpoint> {
+    state.checkpoints.get_mut(name)?.all.get_mut(id)
 }
 
 fn over(name: &DeploymentName, id: &SnapshotId) -> Response {
@@ -134,8 +132,7 @@ fn own_part<'a>(
     let record = replica_sets::find(state, set)?;
     check_epoch(set, record, epoch)?;
     let record = record.clone();
-    let all = state.checkpoints.get_mut(set.deployment());
-    let checkpoint = all.and_then(|all| all.all.get_mut(id));
+    let checkpoint = find(state, set.deployment(), id);
     let present = |checkpoint: &&mut Checkpoint| {
         checkpoint.outcome == Outcome::Open && checkpoint.attempt == attempt && checkpoint.concerns_members()
     };
@@ -172,8 +169,7 @@ pub(crate) fn record_image(
 ) -> Answer {
     let image = &reported.image;
     check_image(image)?;
-    let known = replica_sets::find(state, set)?.clone();
-    check_incarnation(set, &known, image.incarnation)?;
+    check_incarnation(set, replica_sets::find(state, set)?, image.incarnation)?;
     let checkpoint = own_part(state, set, id, attempt, epoch)?;
     let Some(at) = checkpoint.at().filter(|at| image.at.ts <= *at) else {
         let message = format!(
@@ -286,9 +282,7 @@ fn stamp_of_checkpoint(state: &State, name: &DeploymentName, reason: &str, compl
 }
 
 pub(crate) fn fail(state: &mut State, name: &DeploymentName, id: &SnapshotId, why: &str) -> Answer {
-    let all = state.checkpoints.get_mut(name);
-    let checkpoint = all.and_then(|all| all.all.get_mut(id));
-    match checkpoint {
+    match find(state, name, id) {
         Some(checkpoint) if checkpoint.outcome == Outcome::Open => {
             checkpoint.outcome = Outcome::Failed(shorten(why, limits::PROBLEM_MAX_BYTES));
             Ok(Response::Done)

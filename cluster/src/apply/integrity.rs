@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId, limits};
 
 use super::replica_sets::{self, check_epoch};
+use super::snapshots;
 use crate::command::Command;
 use crate::records::integrity::{Check, CheckKind, CheckProgress, Damage, DamageKind, Integrity, ScrubCycle};
 use crate::records::response::{Answer, RefusalKind, Response};
@@ -23,8 +24,7 @@ pub(crate) fn ask(
     if let Some(id) = snapshot
         && !state.snapshots.contains_key(&(set.clone(), id.clone()))
     {
-        let message = format!("there is no snapshot {id} of {set}");
-        return Err(Response::refused(RefusalKind::NotFound, message));
+        return Err(snapshots::not_found(set, id));
     }
     let checks = || state.integrity.get(set).into_iter().flat_map(|known| &known.checks);
     if let Some((number, _)) = checks().find(|(_, check)| check.token == token) {
@@ -83,10 +83,7 @@ pub(crate) fn update(
 ) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
     let known = state.integrity.get_mut(set);
-    let Some((known, check)) = known.and_then(|known| {
-        let check = known.checks.get(&number)?.clone();
-        Some((known, check))
-    }) else {
+    let Some(check) = known.and_then(|known| known.checks.get_mut(&number)) else {
         let message = format!("there is no check {number} of {set}");
         return Err(Response::refused(RefusalKind::NotFound, message));
     };
@@ -98,8 +95,8 @@ pub(crate) fn update(
     for text in standing.findings.iter_mut().chain(standing.error.iter_mut()) {
         *text = shorten(text, limits::FINDING_MAX_BYTES);
     }
-    known.checks.insert(number, Check { standing, ..check });
-    forget_old(known);
+    check.standing = standing;
+    forget_old(state.integrity.get_or_default(set));
     Ok(Response::Done)
 }
 

@@ -54,12 +54,11 @@ pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
 
 pub(crate) fn start(state: &mut State, node: NodeId, start: u64, address: &str) -> Answer {
     check_address(address)?;
+    let floor = state.last_epoch;
     let known = find(state, node)?;
     if known.start == start && start != 0 {
         return Ok(Response::Started { floor: known.floor });
     }
-    let floor = state.last_epoch;
-    let known = find(state, node)?;
     known.start = start;
     known.floor = floor;
     address.clone_into(&mut known.address);

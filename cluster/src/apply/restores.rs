@@ -95,41 +95,29 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
 
 /// Resumes a failed restore from its cursor. One that is running needs no resumption.
 pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, PinnedImage>) -> Answer {
-    match state.restores.get(&id).map(|restore| restore.state) {
-        None => {
-            let message = format!("there is no restore {id}");
-            return Err(Response::refused(RefusalKind::NotFound, message));
-        }
-        Some(RestoreState::Running) => return Ok(Response::Done),
-        Some(RestoreState::Failed) => {}
-        Some(RestoreState::Finished | RestoreState::Cancelled) => {
+    match find(state, id)?.state {
+        RestoreState::Running => return Ok(Response::Done),
+        RestoreState::Failed => {}
+        RestoreState::Finished | RestoreState::Cancelled => {
             let message = format!("restore {id} did not fail; start a new one");
             return Err(Response::refused(RefusalKind::OutOfOrder, message));
         }
     }
     check_start(state, &state.restores[&id].replica_set, uses)?;
-    if let Some(restore) = state.restores.get_mut(&id) {
-        restore.state = RestoreState::Running;
-        restore.error = None;
-        restore.ended_ms = None;
-        restore.uses = uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect();
-    }
+    let restore = find(state, id)?;
+    restore.state = RestoreState::Running;
+    restore.error = None;
+    restore.ended_ms = None;
+    restore.uses = uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect();
     Ok(Response::Done)
 }
 
 pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &RestoreProgress) -> Answer {
-    let message = || format!("there is no restore {id}");
-    let restore = state
-        .restores
-        .get(&id)
-        .ok_or_else(|| Response::refused(RefusalKind::NotFound, message()))?;
+    let restore = find(state, id)?;
     if restore.state != RestoreState::Running {
         return match restore.state == progress.state {
             true => Ok(Response::Done),
-            false => Err(Response::refused(
-                RefusalKind::OutOfOrder,
-                format!("restore {id} has already ended"),
-            )),
+            false => Err(already_ended(id)),
         };
     }
     if progress.cursor_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
@@ -143,26 +131,25 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
     // Nodes of 0.1.0 delete the cursor, and all nodes must have the same state.
     let can_resume = progress.state == RestoreState::Failed && state.level >= Level::SECOND;
-    if let Some(restore) = state.restores.get_mut(&id) {
-        restore.state = progress.state;
-        restore.step = shorten(&progress.step, limits::NAME_MAX_BYTES);
-        restore.done_documents = progress.done_documents;
-        restore.done_bytes = progress.done_bytes;
-        restore.total_bytes = progress.total_bytes;
-        restore.error = progress
-            .error
-            .as_deref()
-            .map(|text| shorten(text, limits::PROBLEM_MAX_BYTES));
-        restore.remarks = shorten_all(&progress.remarks);
-        restore.left_out = shorten_all(&progress.left_out);
-        restore.ended_ms = progress.ended_ms;
-        // A restore that cannot be resumed needs no cursor.
-        let cursor = match progress.state == RestoreState::Running || can_resume {
-            true => progress.cursor_json.as_str(),
-            false => "",
-        };
-        cursor.clone_into(&mut restore.cursor_json);
-    }
+    let restore = find(state, id)?;
+    restore.state = progress.state;
+    restore.step = shorten(&progress.step, limits::NAME_MAX_BYTES);
+    restore.done_documents = progress.done_documents;
+    restore.done_bytes = progress.done_bytes;
+    restore.total_bytes = progress.total_bytes;
+    restore.error = progress
+        .error
+        .as_deref()
+        .map(|text| shorten(text, limits::PROBLEM_MAX_BYTES));
+    restore.remarks = shorten_all(&progress.remarks);
+    restore.left_out = shorten_all(&progress.left_out);
+    restore.ended_ms = progress.ended_ms;
+    // A restore that cannot be resumed needs no cursor.
+    let cursor = match progress.state == RestoreState::Running || can_resume {
+        true => progress.cursor_json.as_str(),
+        false => "",
+    };
+    cursor.clone_into(&mut restore.cursor_json);
     if can_resume {
         forget_old_cursors(state);
     }
@@ -171,12 +158,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
 
 /// Cancels a running restore. One that has ended stays as it is.
 pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answer {
-    let Some(restore) = state.restores.get_mut(&id) else {
-        return Err(Response::refused(
-            RefusalKind::NotFound,
-            format!("there is no restore {id}"),
-        ));
-    };
+    let restore = find(state, id)?;
     match restore.state {
         RestoreState::Running => {
             restore.state = RestoreState::Cancelled;
@@ -185,11 +167,17 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
             Ok(Response::Done)
         }
         RestoreState::Cancelled => Ok(Response::Done),
-        RestoreState::Finished | RestoreState::Failed => Err(Response::refused(
-            RefusalKind::OutOfOrder,
-            format!("restore {id} has already ended"),
-        )),
+        RestoreState::Finished | RestoreState::Failed => Err(already_ended(id)),
     }
+}
+
+fn find(state: &mut State, id: u64) -> Result<&mut Restore, Response> {
+    let missing = || Response::refused(RefusalKind::NotFound, format!("there is no restore {id}"));
+    state.restores.get_mut(&id).ok_or_else(missing)
+}
+
+fn already_ended(id: u64) -> Response {
+    Response::refused(RefusalKind::OutOfOrder, format!("restore {id} has already ended"))
 }
 
 /// Ends the running restores of a deployment that is removed.

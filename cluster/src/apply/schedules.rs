@@ -55,7 +55,7 @@ pub(crate) fn check_interval(seconds: u64) -> Result<(), Response> {
     timetable::check_interval(seconds).map_err(refusal)
 }
 
-fn refusal(fault: TimetableFault) -> Response {
+pub(super) fn refusal(fault: TimetableFault) -> Response {
     Response::refused(RefusalKind::Limit, fault.to_string())
 }
 

@@ -2,18 +2,18 @@
 
 use headwater_model::{DeploymentName, limits};
 
+use super::schedules;
 use crate::queries::deployments;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::records::sharding::{Role, Sharding, merged};
-use crate::records::timetable::{Timetable, TimetableFault};
+use crate::records::timetable::Timetable;
 use crate::state::State;
 
 pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, interval_s: Option<u64>) -> Answer {
     check(found)?;
     let stranger = state
-        .replica_sets
-        .keys()
-        .find(|set| set.deployment() == name && !found.members.contains_key(set.set()))
+        .sets_of(name)
+        .find(|set| !found.members.contains_key(set.set()))
         .map(|set| set.set().to_owned());
     let deployment = deployments::find(state, name)?;
     let all = match &deployment.sharding {
@@ -48,8 +48,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
         // The grid is computed again: that of the longer interval may begin hours from now.
         let reference = deployment.schedule.timetable.reference.clone();
         let timetable = Timetable::changed(None, interval_s, reference, deployment.created_ms);
-        let refused = |fault: TimetableFault| Response::refused(RefusalKind::Limit, fault.to_string());
-        deployment.schedule.timetable = timetable.map_err(refused)?;
+        deployment.schedule.timetable = timetable.map_err(schedules::refusal)?;
     }
     deployment.sharding = Some(all);
     Ok(Response::Done)

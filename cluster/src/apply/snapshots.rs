@@ -73,13 +73,9 @@ pub(crate) fn complete(
     let known = replica_sets::find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
-    let stamp = tags(
-        state,
-        set,
-        state.snapshots.get(&(set.clone(), id.clone())),
-        completed_ms,
-    );
-    let Some(snapshot) = state.snapshots.get_mut(&(set.clone(), id.clone())) else {
+    let key = (set.clone(), id.clone());
+    let stamp = tags(state, set, state.snapshots.get(&key), completed_ms);
+    let Some(snapshot) = state.snapshots.get_mut(&key) else {
         let message = format!("snapshot {id} of {set} is no longer requested");
         return Err(Response::refused(RefusalKind::NotFound, message));
     };

@@ -7,7 +7,6 @@ use super::balancer;
 use crate::command::Command;
 use crate::queries::checkpoints::{open_of, ready};
 use crate::records::checkpoints::{Checkpoint, Part, Stage};
-use crate::records::response::Response;
 use crate::state::State;
 
 /// A checkpoint fails if a leader sees one attempt at it for this long, in milliseconds. So heads stand still for this
@@ -83,10 +82,8 @@ fn next_step(
 /// The pause before an attempt. It doubles: most operations end soon, but a rename may wait a minute for a lock, and every attempt
 /// writes images.
 fn retry_delay_ms(attempt: u32) -> i64 {
-    let doubled = limits::CHECKPOINT_REST_MS.checked_shl(attempt.saturating_sub(1).min(16));
-    doubled.map_or(limits::CHECKPOINT_REST_MAX_MS, |ms| {
-        ms.min(limits::CHECKPOINT_REST_MAX_MS)
-    })
+    let doubled = limits::CHECKPOINT_REST_MS << attempt.saturating_sub(1).min(16);
+    doubled.min(limits::CHECKPOINT_REST_MAX_MS)
 }
 
 /// Why an open checkpoint can never be completed; `None` as long as it can.
@@ -96,9 +93,8 @@ fn expired_or_impossible(
     checkpoint: &Checkpoint,
     stage_ms: i64,
 ) -> Option<String> {
-    let present = ready(state, name);
-    let members = match present {
-        Err(refusal) => return Some(describe(refusal)),
+    let members = match ready(state, name) {
+        Err(why) => return Some(why),
         Ok(members) => members,
     };
     for (set, incarnation) in &members {
@@ -135,11 +131,4 @@ fn expired_or_impossible(
         "{late} after {} s: see `headwater status` for its agent and its lag",
         PATIENCE_MS / 1000
     ))
-}
-
-fn describe(refusal: Response) -> String {
-    match refusal {
-        Response::Refused { message, .. } => message,
-        _ => "the cluster is not ready".to_owned(),
-    }
 }

@@ -59,7 +59,6 @@ fn completed<'a>(
         .map(|(id, snapshot, image)| CompletedSnapshot {
             id: id.clone(),
             incarnation: image.incarnation,
-            completed_ms: snapshot.completed_ms.unwrap_or(snapshot.asked_ms),
             at: image.at,
             replay_from: image.replay_from,
             expires_ms: snapshot.expires_ms,

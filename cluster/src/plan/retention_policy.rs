@@ -19,7 +19,6 @@ use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
 use jiff::civil::{Date, Weekday};
 use jiff::tz::Offset;
 use jiff::{Span, Timestamp};
-use serde::{Deserialize, Serialize};
 
 use crate::records::holds::Kept;
 use crate::records::retention::{Retention, Tier};
@@ -28,7 +27,7 @@ const DAY_MS: i64 = 86_400_000;
 const HOUR_MS: i64 = 3_600_000;
 
 /// The tiers and the expiry that a snapshot gets when it completes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionTags {
     /// Its tiers.
     pub tiers: BTreeSet<Tier>,
@@ -53,8 +52,6 @@ pub struct CompletedSnapshot {
     pub id: SnapshotId,
     /// Its incarnation.
     pub incarnation: Incarnation,
-    /// When it completed, milliseconds since 1970.
-    pub completed_ms: i64,
     /// The position that it shows.
     pub at: Optime,
     /// The position from which the oplog must be read to continue from it.
@@ -320,7 +317,6 @@ mod tests {
         CompletedSnapshot {
             id: SnapshotId::new(&format!("s{completed_ms}")).unwrap(),
             incarnation: Incarnation(1),
-            completed_ms,
             at: at(completed_ms),
             replay_from: at(completed_ms - 60_000),
             expires_ms,
@@ -330,6 +326,10 @@ mod tests {
         }
     }
 
+    fn default_plan(snapshots: &[CompletedSnapshot], head: Option<HeadAt>, now_ms: i64) -> RetentionPlan {
+        plan(&Retention::default(), snapshots, &[], Incarnation(1), head, now_ms)
+    }
+
     /// Takes snapshots at an interval, and returns the ages of those that are left at the end, newest first, in whole
     /// hours.
     fn ages(retention: &Retention, interval_ms: i64, snapshots: i64) -> Vec<i64> {
@@ -337,14 +337,18 @@ mod tests {
         let mut there: Vec<CompletedSnapshot> = Vec::new();
         let mut now = start;
         for _ in 0..snapshots {
-            let stamp = stamp(retention, there.iter().map(|s| s.completed_ms), now);
+            let stamp = stamp(retention, there.iter().map(|s| seconds(s.at) * 1000), now);
             there.push(held(now, Some(stamp.expires_ms)));
             let plan = plan(retention, &there, &[], Incarnation(1), None, now);
             there.retain(|snapshot| !plan.dropped.contains(&snapshot.id));
             now += interval_ms;
         }
         let end = now - interval_ms;
-        there.iter().rev().map(|s| (end - s.completed_ms) / HOUR_MS).collect()
+        there
+            .iter()
+            .rev()
+            .map(|s| (end - seconds(s.at) * 1000) / HOUR_MS)
+            .collect()
     }
 
     #[test]
@@ -419,14 +423,7 @@ mod tests {
             .collect();
         snapshots[0].keep = true;
         snapshots[2].in_use = true;
-        let plan = plan(
-            &Retention::default(),
-            &snapshots,
-            &[],
-            Incarnation(1),
-            Some(head(at(hours_ago(1)))),
-            now,
-        );
+        let plan = default_plan(&snapshots, Some(head(at(hours_ago(1)))), now);
         let kept: Vec<_> = plan
             .kept
             .iter()
@@ -458,7 +455,7 @@ mod tests {
                 follows,
                 ..head(at(today))
             };
-            plan(&Retention::default(), &snapshots, &[], Incarnation(1), Some(head), now).dropped
+            default_plan(&snapshots, Some(head), now).dropped
         };
         assert_eq!(dropped(true, next_year), []);
         assert_eq!(
@@ -472,18 +469,11 @@ mod tests {
     fn the_oplog_is_kept_for_a_head_that_lags_and_whole_while_there_is_none() {
         let now = ms("2026-03-10T00:00:00Z");
         let snapshots = [held(now - 30 * HOUR_MS, None), held(now - HOUR_MS, None)];
-        let needed = |head| plan(&Retention::default(), &snapshots, &[], Incarnation(1), head, now).oplog_needed_from;
+        let needed = |head| default_plan(&snapshots, head, now).oplog_needed_from;
         let lagging = at(now - 90 * HOUR_MS);
         assert_eq!(needed(Some(head(lagging))), Some(lagging));
         assert_eq!(needed(None), None);
-        let none = plan(
-            &Retention::default(),
-            &[],
-            &[],
-            Incarnation(1),
-            Some(head(lagging)),
-            now,
-        );
+        let none = default_plan(&[], Some(head(lagging)), now);
         assert_eq!(
             none.oplog_needed_from, None,
             "without a snapshot every entry may be needed"
@@ -495,24 +485,10 @@ mod tests {
         let now = ms("2026-03-10T00:00:00Z");
         let mut old = held(now - 90 * HOUR_MS, Some(now - HOUR_MS));
         old.incarnation = Incarnation(0);
-        let alone = plan(
-            &Retention::default(),
-            std::slice::from_ref(&old),
-            &[],
-            Incarnation(1),
-            None,
-            now,
-        );
+        let alone = default_plan(std::slice::from_ref(&old), None, now);
         assert_eq!(alone.dropped, []);
         let new = held(now - HOUR_MS, None);
-        let both = plan(
-            &Retention::default(),
-            &[old.clone(), new],
-            &[],
-            Incarnation(1),
-            None,
-            now,
-        );
+        let both = default_plan(&[old.clone(), new], None, now);
         assert_eq!(both.dropped, [old.id]);
     }
 }

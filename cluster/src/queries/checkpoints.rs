@@ -7,7 +7,6 @@ use headwater_model::{DeploymentName, Incarnation, Phase, ReplicaSetId, Snapshot
 use super::sharding;
 use crate::records::checkpoints::{Checkpoint, Outcome, Part};
 use crate::records::replica_sets::ImageRef;
-use crate::records::response::{RefusalKind, Response};
 use crate::records::sharding::Role;
 use crate::state::State;
 
@@ -113,17 +112,17 @@ pub fn has_shared_checkpoints(state: &State, set: &ReplicaSetId) -> bool {
     sharding::member_of(state, set).is_some()
 }
 
-/// The present members with their incarnations, if the initial sync of all of them is complete.
-pub(crate) fn ready(state: &State, name: &DeploymentName) -> Result<BTreeMap<String, Incarnation>, Response> {
-    let refused = |message: String| Err(Response::refused(RefusalKind::NotReady, message));
+/// The present members with their incarnations, if the initial sync of all of them is complete. The error is the
+/// reason for users.
+pub(crate) fn ready(state: &State, name: &DeploymentName) -> Result<BTreeMap<String, Incarnation>, String> {
     let Some(deployment) = state.deployments.get(name) else {
-        return refused(format!("there is no deployment {name}"));
+        return Err(format!("there is no deployment {name}"));
     };
     let Some(sharding) = &deployment.sharding else {
-        return refused(format!("{name} is not a sharded cluster"));
+        return Err(format!("{name} is not a sharded cluster"));
     };
     if !deployment.active {
-        return refused(format!("{name} is stopped; restart it first"));
+        return Err(format!("{name} is stopped; restart it first"));
     }
     let mut members = BTreeMap::new();
     for (set, _) in sharding.present() {
@@ -132,12 +131,12 @@ pub(crate) fn ready(state: &State, name: &DeploymentName) -> Result<BTreeMap<Str
         match record {
             Some(record) if record.phase == Phase::Complete => members.insert(set.clone(), record.incarnation),
             Some(record) => {
-                return refused(format!(
+                return Err(format!(
                     "{name}/{set} is {}; a checkpoint can be taken once the initial sync of every member is complete",
                     record.phase.text()
                 ));
             }
-            None => return refused(format!("no agent has reached {name}/{set} yet")),
+            None => return Err(format!("no agent has reached {name}/{set} yet")),
         };
     }
     Ok(members)

@@ -43,10 +43,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, _: &BasicNode) -> Peer {
-        Peer {
-            transport: self.0.clone(),
-            id,
-        }
+        Peer::new(self.0.clone(), id)
     }
 }
 

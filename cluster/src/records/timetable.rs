@@ -17,9 +17,9 @@
 //! **Time zones are looked up only to find the next snapshot, and never by `apply`**: governments change them, so that
 //! two daemons may know different rules, but all daemons must compute the same control state.
 
+use jiff::Timestamp;
 use jiff::civil::Time;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The least interval between snapshots.
@@ -216,10 +216,7 @@ impl ReferenceTime {
             .date();
         let local = day.to_datetime(time);
         let instant = offset.to_timestamp(local).map_err(fault)?;
-        Ok(instant
-            .duration_since(Timestamp::UNIX_EPOCH)
-            .min(SignedDuration::MAX)
-            .as_millis() as i64)
+        Ok(instant.as_millisecond())
     }
 
     fn offset(&self) -> Option<Offset> {
