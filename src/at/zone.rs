@@ -285,7 +285,8 @@ fn time(word: &str) -> Option<(Time, &str)> {
     };
     let nanoseconds = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     // A leap second counts as the last second of its minute.
-    Some((Time::new(hour, minute, second.min(59), nanoseconds).ok()?, rest))
+    let second = if second == 60 { 59 } else { second };
+    Some((Time::new(hour, minute, second, nanoseconds).ok()?, rest))
 }
 
 /// The time of day that `3:25 pm` means; `None` for an impossible one, such as `15:25 pm`.
@@ -348,13 +349,16 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
         .unwrap_or(&upper)
         .strip_prefix(['+', '-'])
     {
-        let digits: String = offset.chars().filter(|c| *c != ':').collect();
-        let is_offset = digits.bytes().all(|b| b.is_ascii_digit()) && matches!(digits.len(), 1 | 2 | 4);
-        if !is_offset {
+        if !offset.bytes().all(|b| b.is_ascii_digit() || b == b':') {
             return Ok(None);
         }
-        let (hours, minutes) = digits.split_at(digits.len().min(2));
-        let (Ok(hours), Ok(minutes)) = (hours.parse::<i32>(), format!("0{minutes}").parse::<i32>()) else {
+        let (hours, minutes) = match offset.split_once(':') {
+            None if offset.len() == 4 => offset.split_at(2),
+            parts => parts.unwrap_or((offset, "00")),
+        };
+        let (Ok(hours), Ok(minutes @ ..60), 1 | 2, 2) =
+            (hours.parse::<i32>(), minutes.parse::<i32>(), hours.len(), minutes.len())
+        else {
             return Ok(None);
         };
         let seconds = (hours * 60 + minutes) * 60;
