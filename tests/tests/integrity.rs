@@ -172,10 +172,11 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     until_complete(&headwater).await?;
 
     // A restore verification needs two images.
+    let mut snapshot = Value::Null;
     for round in 0..2 {
         shop.update_many(doc! {}, doc! { "$inc": { "n": 1 } }).await?;
         until_stored(&headwater, source.mark(&format!("round {round}")).await?).await?;
-        headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+        snapshot = headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
     }
     shop.delete_one(doc! { "_id": 7 }).await?;
     until_stored(&headwater, source.mark("after").await?).await?;
@@ -210,6 +211,13 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
             "{name}: {samples:?}"
         );
     }
+    let (code, view) = check(&headwater, &["--snapshot", snapshot["id"].as_str().context("no id")?]).await?;
+    ensure!(code == 0, "{view}");
+    let last_check = of_set("headwater_last_successful_check_timestamp_seconds");
+    ensure!(
+        parse(&headwater.get("/metrics").await?)?.get(&last_check) == samples.get(&last_check),
+        "a check of one snapshot counted as one of the whole backup"
+    );
     ensure!(samples.get("headwater_raft_is_leader") == Some(&1.0), "{samples:?}");
     ensure!(samples.contains_key("process_resident_memory_bytes"), "{samples:?}");
     let documented = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md"))?;

@@ -272,9 +272,24 @@ pub(crate) fn damage_kind_text(kind: DamageKind) -> &'static str {
 }
 
 /// When the last of the wanted checks ended.
-pub(crate) fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
+fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
     let all = known.checks.values().filter(|check| wanted(check));
     all.filter_map(|check| check.standing.ended_ms).max()
+}
+
+/// When the last check of the whole backup ended that found no fault.
+pub(crate) fn last_sound_ms(known: &state::Integrity) -> Option<i64> {
+    last_ended_ms(known, |check| {
+        // These two read other things than what is stored, or not all of it.
+        let is_verification = matches!(
+            check.kind,
+            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. }
+        );
+        check.standing.state == state::CheckState::Finished
+            && check.standing.faults == 0
+            && check.snapshot.is_none()
+            && !is_verification
+    })
 }
 
 /// When the last successful restore verification ended.
@@ -290,17 +305,7 @@ pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -
     let Some(known) = state.integrity_of(set) else {
         return IntegrityStatus::default();
     };
-    let last_sound = last_ended_ms(known, |check| {
-        // These two read other things than what is stored, or not all of it.
-        let is_verification = matches!(
-            check.kind,
-            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. }
-        );
-        check.standing.state == state::CheckState::Finished
-            && check.standing.faults == 0
-            && check.snapshot.is_none()
-            && !is_verification
-    });
+    let last_sound = last_sound_ms(known);
     let last_verification = last_verification_ms(known);
     let snapshots: std::collections::BTreeSet<_> = known
         .damage

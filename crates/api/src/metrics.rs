@@ -10,13 +10,12 @@ use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_backup::base::context::NodeContext;
 use headwater_cluster::RestoreState;
-use headwater_cluster::integrity::{Check, CheckState};
 use headwater_cluster::scrub;
 use headwater_model::{BackupState, ReplicaSetId};
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 
-use crate::checks::{last_ended_ms, last_verification_ms};
+use crate::checks::{last_sound_ms, last_verification_ms};
 use crate::status::StatusViews;
 
 /// The metrics that are computed for one scrape, by name.
@@ -367,13 +366,7 @@ impl MetricsPage {
             glance.damaged_snapshots.len() as f64,
         );
         let known = state.integrity_of(set);
-        let is_sound = |c: &Check| {
-            c.standing.state == CheckState::Finished
-                && c.standing.faults == 0
-                && c.standing.verification.is_none()
-                && c.standing.comparison.is_none()
-        };
-        if let Some(ms) = known.and_then(|known| last_ended_ms(known, is_sound)) {
+        if let Some(ms) = known.and_then(last_sound_ms) {
             for name in [
                 "headwater_last_successful_check_timestamp_seconds",
                 "headwater_last_sound_check_timestamp_seconds",
