@@ -108,6 +108,7 @@ async fn a_source_that_was_changed_without_its_oplog_is_noticed() -> Result<()> 
     member.stop().await?;
     member.spec_mut().replica_set = set;
     member.start_again().await?;
+    source.reconnect().await?;
     source.primary().await?;
     ensure!(losses(&headwater).await?.is_empty(), "nothing shows it yet");
 

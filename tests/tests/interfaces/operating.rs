@@ -95,6 +95,7 @@ pub async fn a_difference_is_reported(live: &mut Live) -> Result<()> {
     member.stop().await?;
     *member.spec_mut() = spec;
     member.start_again().await?;
+    live.source.reconnect().await?;
     live.source.primary().await?;
     live.until_stored("after the difference").await?;
 
