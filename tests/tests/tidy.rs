@@ -139,6 +139,9 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
 /// Crates without a runtime and files.
 const WITHOUT_TOKIO: [&str; 6] = ["model", "block", "oplog", "protocol", "query", "config"];
 
+/// The simulation pauses the time of tokio, and proptest needs the Unicode tables of regular expressions.
+const MORE_FEATURES_IN_TESTS: [&str; 2] = ["tokio ", "regex-syntax "];
+
 const LONGEST_FILE: usize = 700;
 
 const SUMMARY: &str = "docs/SUMMARY.md";
@@ -208,6 +211,24 @@ fn every_framework_is_named_in_its_own_crates_only() -> Result<()> {
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
     Ok(())
+}
+
+/// Cargo gives a dependency the features that any selected crate asks for, so a test can change the program that it tests.
+#[test]
+fn tests_run_the_program_with_the_features_that_users_get() -> Result<()> {
+    let features = |selection: &[&str]| -> Result<BTreeSet<String>> {
+        let tree = ["tree", "--offline", "--prefix=none", "--format={p} {f}"];
+        let listed = cargo(&[&tree, selection].concat())?;
+        Ok(listed
+            .lines()
+            .map(|line| line.trim_end_matches(" (*)").to_owned())
+            .collect())
+    };
+    let installed = features(&["--package=headwater", "--edges=normal,no-proc-macro"])?;
+    let tested = features(&["--workspace", "--edges=normal,dev,no-proc-macro"])?;
+    let differing = installed.difference(&tested);
+    let differing = differing.filter(|line| !MORE_FEATURES_IN_TESTS.iter().any(|name| line.starts_with(name)));
+    none(differing.map(|line| format!("tests have more features than {line}")))
 }
 
 #[test]
@@ -432,16 +453,22 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// The `[dependencies]` of every crate. Crates have their short names.
-fn dependencies() -> Result<BTreeMap<String, BTreeSet<String>>> {
+/// The output of a command of cargo.
+fn cargo(arguments: &[&str]) -> Result<String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
+        .args(arguments)
         .current_dir(root())
         .output()
         .context("cannot run cargo")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Value = serde_json::from_slice(&output.stdout)?;
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The `[dependencies]` of every crate. Crates have their short names.
+fn dependencies() -> Result<BTreeMap<String, BTreeSet<String>>> {
+    let metadata = cargo(&["metadata", "--format-version", "1", "--no-deps", "--offline"])?;
+    let metadata: Value = serde_json::from_str(&metadata)?;
     let packages = metadata["packages"].as_array().context("no packages")?;
     Ok(packages
         .iter()
