@@ -12,9 +12,11 @@
 
 use std::any::type_name;
 use std::future::Future;
+use std::rc::Rc;
 
 use actix_web::http::Method;
 use actix_web::{HttpRequest, HttpResponse, Responder, Route, web};
+use futures::future::LocalBoxFuture;
 use headwater_protocol::agent::Refusal;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -74,23 +76,9 @@ impl Endpoint {
         summary: &'static str,
         handler: impl Handler<In, Out>,
     ) -> Self {
-        let make_route = move |is_audited| {
-            web::to(move |http, payload| async move {
-                let request = access::authorize(http, right, action)?;
-                let mut entry = match is_audited {
-                    true => Some(audit::begin(request.clone(), right, action).await?),
-                    false => None,
-                };
-                let answer = handler
-                    .run(request, payload)
-                    .await
-                    .map(|output| output.into_response(&mut entry));
-                if let Some(entry) = entry {
-                    entry.end(answer.as_ref().err()).await;
-                }
-                answer
-            })
-        };
+        let respond: Respond = Rc::new(move |request, payload, entry| {
+            Box::pin(async move { Ok(handler.run(request, payload).await?.into_response(entry)) })
+        });
         Endpoint {
             is_audited: match right {
                 Permission::View | Permission::Ship => false,
@@ -104,7 +92,7 @@ impl Endpoint {
             summary,
             input: handler.input(),
             output: Out::content(),
-            make_route: Box::new(make_route),
+            make_route: guarded(right, action, respond),
         }
     }
 
@@ -143,6 +131,33 @@ impl Endpoint {
     pub(crate) fn route(&self) -> Route {
         (self.make_route)(self.is_audited).method(self.method.clone())
     }
+}
+
+/// A handler without the types of its input and output. Otherwise [`guarded`] and the generic code of actix-web would be
+/// compiled once for each endpoint.
+type Respond =
+    Rc<dyn Fn(Authorized, web::Payload, &mut Option<audit::Entry>) -> LocalBoxFuture<'_, Answer<HttpResponse>>>;
+
+/// Creates routes that check the key and write the audit log around a handler.
+fn guarded(right: Permission, action: &'static str, respond: Respond) -> Box<dyn Fn(bool) -> Route> {
+    Box::new(move |is_audited| {
+        let respond = respond.clone();
+        web::to(move |http, payload| {
+            let respond = respond.clone();
+            async move {
+                let request = access::authorize(http, right, action)?;
+                let mut entry = match is_audited {
+                    true => Some(audit::begin(request.clone(), right, action).await?),
+                    false => None,
+                };
+                let answer = respond(request, payload, &mut entry).await;
+                if let Some(entry) = entry {
+                    entry.end(answer.as_ref().err()).await;
+                }
+                answer
+            }
+        })
+    })
 }
 
 /// A row in a table of endpoints, with the method GET: the path, the right that a key needs, the action for the audit
