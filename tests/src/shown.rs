@@ -57,3 +57,13 @@ pub async fn everywhere(headwater: &Headwater, name: &str, state: BackupState) -
     let reason = known["troubles"][0]["reason"].as_str().unwrap_or_default();
     Ok(reason.to_owned())
 }
+
+/// The first alert of a status that contains `text`.
+pub fn alert(status: &Value, text: &str) -> Option<String> {
+    let alerts = status.get("alerts")?.as_array()?;
+    let found = alerts
+        .iter()
+        .filter_map(Value::as_str)
+        .find(|alert| alert.contains(text))?;
+    Some(found.to_owned())
+}

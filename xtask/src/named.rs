@@ -46,10 +46,12 @@ pub fn run(name: &str) -> Result<()> {
     eprintln!("HEADWATER_KEEP=1 keeps data and logs of tests that start servers, and prints the folder.");
     let selection = targets.selection();
     let selection: Vec<&str> = selection.iter().map(String::as_str).collect();
-    // Integration tests start the program, which cargo does not build for tests of another crate.
-    cargo(&[&["build", "--workspace", "--bin", "headwater"], &selection[..]].concat()).run()?;
+    if !targets.integration.is_empty() {
+        // Integration tests start the program, which cargo does not build for tests of another crate.
+        cargo(&[&["build", "--workspace", "--bin", "headwater"], &selection[..]].concat()).run()?;
+    }
     let every_tier = ["--run-ignored=all", name];
-    crate::test::nextest(&[&selection[..], &every_tier].concat())
+    crate::test::nextest(&[&selection[..], &every_tier].concat())?.run()
 }
 
 impl Targets {
@@ -110,10 +112,6 @@ impl Targets {
         }
         if self.chores {
             selection.extend(["--bin".to_owned(), "xtask".to_owned()]);
-        }
-        if self.integration.is_empty() {
-            // With any integration test among the targets, cargo chooses the features that all tests have.
-            selection.extend(["--test".to_owned(), "tidy".to_owned()]);
         }
         selection
     }
@@ -183,21 +181,21 @@ mod tests {
         let texts = [
             ("crates/restore/tests/load.rs", "mod oddities;\n"),
             ("crates/restore/tests/oddities/mod.rs", ""),
-            ("tests/tests/cluster/main.rs", "mod storm;\n"),
+            ("tests/tests/end_to_end/main.rs", "mod failover;\n"),
         ];
         let texts = texts.map(|(file, text)| (PathBuf::from(file), text.to_owned())).into();
         assert_eq!(root_of("oddities", &texts), "load");
         assert_eq!(root_of("load", &texts), "load");
-        assert_eq!(root_of("cluster", &texts), "cluster");
+        assert_eq!(root_of("end_to_end", &texts), "end_to_end");
     }
 
     #[test]
     fn what_is_built_follows_from_where_a_test_is() {
         let integration = |name: &str| BTreeSet::from([name.to_owned()]);
-        assert_eq!(of("tests/tests/kills.rs", "daemon").integration, integration("kills"));
+        assert_eq!(of("tests/tests/tidy.rs", "daemon").integration, integration("tidy"));
         assert_eq!(
-            of("tests/tests/cluster/storm.rs", "storm::a_d").integration,
-            integration("cluster")
+            of("tests/tests/end_to_end/failover/storm.rs", "storm::a_d").integration,
+            integration("end_to_end")
         );
         assert_eq!(
             of("cluster/tests/state/main.rs", "daemon").integration,

@@ -2,7 +2,7 @@
 //!
 //! The directory has the form of a hot backup of WiredTiger: one file for each table, and their metadata as text. The server
 //! creates everything else at its first start. The formats are those of MongoDB 7.0, which later servers must read for
-//! their own upgrades. MongoDB does not document them: `tests/tests/dbpath/` compares them with what genuine servers write.
+//! their own upgrades. MongoDB does not document them: `tests/tests/end_to_end/dbpath/` compares them with what genuine servers write.
 //!
 //! * [`stream`] is the input, and [`write()`] turns it into the files of a [`Claim`].
 //! * `table` writes B-trees, `index` their keys, and `collection` both for one collection.

@@ -1,7 +1,7 @@
 //! MongoDB's filters, projections, sorts and pipelines over raw BSON, as pure functions.
 //!
 //! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/reference/query-language.md`
-//! lists both; `tests/tests/filters/` compares the answers with those of a mongod.
+//! lists both; `tests/tests/end_to_end/query_language/` compares the answers with those of a mongod.
 //!
 //! ```
 //! use headwater_query::{Collation, Filter, parse_document};

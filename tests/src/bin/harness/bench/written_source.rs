@@ -1,0 +1,107 @@
+//! A genuine server on a data directory that was written for it, which takes a tenth of the time of inserts.
+
+use std::path::Path;
+
+use anyhow::Result;
+use bson::{RawBsonRef, RawDocumentBuf, rawdoc};
+use bytes::Bytes;
+use headwater_dbpath::stream::{self, Batcher, Directory};
+use headwater_dbpath::{Claim, Compressor, Definition, Options, Watch};
+use headwater_tests::corpus::{self, Kind, Shape};
+use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::CACHE_MIB;
+use super::report::title;
+
+/// So many documents of a collection are generated, and then repeated under new ids. No compressor looks that far back.
+const DISTINCT_BYTES: usize = 32 << 20;
+
+/// Starts a replica set with the generated data.
+pub async fn start(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
+    let folder = env.new_folder("source")?;
+    std::fs::create_dir_all(folder.join("member-0"))?;
+    let data = folder.join("member-0/data");
+    tokio::task::block_in_place(|| write(&data, shape, scale))?;
+    ReplicaSet::start(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB), &folder).await
+}
+
+fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
+    let release = xtask::mongod::default_release();
+    let version = rawdoc! { "_id": "featureCompatibilityVersion", "version": release.as_str() };
+    let begin = stream::directory(&Directory {
+        compatibility: release,
+        at: (1, 1),
+        seed: None,
+    })?;
+    let own = frames(
+        &Definition::generated("admin", "system.version", &[]),
+        std::iter::once(version.into_bytes()),
+    );
+    let collections = corpus::collections(scale, shape);
+    let (count, total) = (collections.len() as u64, collections.iter().map(|one| one.1).sum());
+    let (mut bytes, mut failure) = (0, Ok(()));
+    let generated = (1..).zip(collections).map_while(|(seed, (name, count, kind))| {
+        let mut definition = Definition::generated(corpus::DATABASE, &name, &[]);
+        let index = |field: &&str| {
+            RawDocumentBuf::try_from(&bson::doc! { "v": 2, "key": { *field: 1 }, "name": format!("{field}_1") })
+        };
+        definition.indexes.extend(kind.indexes.iter().flat_map(index));
+        let documents = documents(&kind, count, seed).map_err(|error| failure = Err(error));
+        Some(frames(&definition, documents.ok()?))
+    });
+    let generated = generated.flatten().inspect(|frame| bytes += frame.len() as u64);
+    let claims = [(String::new(), Claim::take(data)?)].into();
+    let options = Options {
+        compressor: Compressor::Snappy,
+        oplog_bytes: 0,
+    };
+    headwater_dbpath::write(
+        &mut std::iter::once(begin)
+            .chain(own)
+            .chain(generated)
+            .chain([stream::end()]),
+        &claims,
+        options,
+        &Watch::default(),
+    )?;
+    claims.into_values().try_for_each(Claim::commit)?;
+    title(&format!("{shape:?}"), count, total, bytes);
+    failure
+}
+
+fn frames<D: Iterator<Item = Vec<u8>>>(
+    definition: &Definition,
+    mut documents: D,
+) -> impl Iterator<Item = Bytes> + use<D> {
+    let mut batcher = Batcher::default();
+    let batches = std::iter::from_fn(move || documents.find_map(|one| batcher.push(&one)).or_else(|| batcher.take()));
+    std::iter::once(stream::collection(definition)).chain(batches)
+}
+
+fn documents(kind: &Kind, count: u64, seed: u64) -> Result<impl Iterator<Item = Vec<u8>> + use<>> {
+    let (mut random, mut distinct, mut bytes) = (StdRng::seed_from_u64(seed), Vec::new(), 0);
+    while bytes < DISTINCT_BYTES && (distinct.len() as u64) < count {
+        let document = RawDocumentBuf::try_from(&(kind.make)(distinct.len() as u64, &mut random))?;
+        bytes += document.as_bytes().len();
+        distinct.push(document);
+    }
+    Ok((0..count).map(move |number| renumbered(&distinct[number as usize % distinct.len()], number, &mut random)))
+}
+
+/// The document with an `_id` of the same type and length for another number. The `_id` is its first field.
+fn renumbered(document: &RawDocumentBuf, number: u64, random: &mut StdRng) -> Vec<u8> {
+    let id = match document.get("_id") {
+        Ok(Some(RawBsonRef::ObjectId(_))) => corpus::object_id(number, random).bytes().to_vec(),
+        Ok(Some(RawBsonRef::Binary(_))) => [&[16, 0, 0, 0, 4][..], &random.r#gen::<[u8; 16]>()].concat(),
+        Ok(Some(RawBsonRef::String(old))) => {
+            let text = format!("{number:0width$}", width = old.len());
+            [&(old.len() as u32 + 1).to_le_bytes(), text.as_bytes()].concat()
+        }
+        _ => (number as u32).to_le_bytes().to_vec(),
+    };
+    let mut bytes = document.as_bytes().to_vec();
+    bytes[4 + b"\x07_id\0".len()..][..id.len()].copy_from_slice(&id);
+    bytes
+}

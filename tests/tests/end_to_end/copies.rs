@@ -1,0 +1,203 @@
+//! A second copy outlasts the first store with all its daemons, and heals it while both exist.
+
+use anyhow::{Context, Result, ensure};
+use headwater_tests::damage::{flip, objects};
+use headwater_tests::s3::elements;
+use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment, until};
+use serde_json::Value;
+
+use crate::protection::versioned_buckets::{set_rule, with_policy};
+use crate::setup::bank::Bank;
+use crate::setup::shop::{
+    self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
+};
+
+fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {
+    headwater.with_env(
+        "HEADWATER_STORE_COPIES",
+        &format!("[{{name: vault, uri: '{uri}', interval: 1s{options}}}]"),
+    )
+}
+
+/// Waits until the status shows that the copy has this position of every replica set, and so many snapshots.
+async fn until_copied(headwater: &Headwater, at: &str, snapshots: u64) -> Result<()> {
+    let (t, i) = at.split_once(',').context("no position")?;
+    let has_it = |set: &Value| {
+        let to = &set["restorable_to"];
+        (to["t"].as_u64(), to["i"].as_u64()) >= (t.parse().ok(), i.parse().ok())
+            && set["snapshots"].as_u64() >= Some(snapshots)
+    };
+    let all_have_it = |status: &Value| {
+        let sets = status["copies"][0]["replica_sets"].as_array()?;
+        (!sets.is_empty() && sets.iter().all(has_it)).then_some(())
+    };
+    headwater.until("the copy to catch up", &["status"], all_have_it).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sharded_cluster_returns_from_its_locked_copy_after_the_first_site_is_lost() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let target = env.replica_set(ReplicaSetSpec::single().not_replayable());
+    let (cluster, site, vault, target) =
+        tokio::try_join!(Cluster::start(&env, 2), S3::start(), S3::start_versioned(), target)?;
+    let mut bank = Bank::open(&cluster).await?;
+    set_rule(&vault, Some(("COMPLIANCE", 1))).await?;
+    let copy = with_policy(&env, &vault, "Daemons").await?;
+    let mut first = copying(encrypting(&env).await?, &copy, ", extendLocks: on").with_store(&site.uri("p"));
+    first.start_daemon().await?;
+    ask(&first, &format!("deployment add bank --uri {}", cluster.uri())).await?;
+    first.start_agent().await?;
+    succeeds(&first, "snapshot take bank --wait").await?;
+    until_copied(&first, "0,0", 1).await?;
+    let early = bank.add(40..80).await?;
+    succeeds(&first, "snapshot take bank --wait").await?;
+    let late = bank.add(80..120).await?;
+    until_copied(&first, &late.at, 2).await?;
+    first
+        .until("the locks", &["status"], |status| {
+            status["locks"][0]["until"].as_str().map(drop)
+        })
+        .await?;
+    ends(&first, "status", 0, "copy vault: bank/").await?;
+    let metrics = first.get("/metrics").await?;
+    for name in [
+        "headwater_copy_restorable_timestamp_seconds{copy=\"vault\"",
+        "headwater_locked_until_timestamp_seconds ",
+    ] {
+        ensure!(
+            metrics
+                .lines()
+                .any(|line| line.starts_with(name) && !line.ends_with(" 0")),
+            "{metrics}"
+        );
+    }
+    let kit = env.path().join("kit");
+    ask(
+        &first,
+        &format!("key export --to-dir {} --store {}", text(&kit)?, site.uri("p")),
+    )
+    .await?;
+    drop((first, site));
+
+    let objects = opened(&copy).await?;
+    for object in objects.list("").await? {
+        let (_, lock) = vault
+            .request("GET", &format!("/prod/{}?retention=", object.key), "")
+            .await?;
+        let is_plain = objects
+            .get(&object.key)
+            .await?
+            .windows(10)
+            .any(|bytes| bytes == b"mongodb://");
+        ensure!(
+            elements(&lock, "Mode") == ["COMPLIANCE"] && !is_plain,
+            "{}: {lock}",
+            object.key
+        );
+    }
+    let restore = |at: &str| format!("restore bank --at {at} --to-uri {} --drop --yes", target.uri());
+    let mut from_kit = env
+        .headwater()?
+        .command(format!("{} --config recovery-vault.yaml", restore(&late.at)).split(' '));
+    from_kit.current_dir(&kit);
+    let ended = Headwater::end(from_kit).await?;
+    ensure!(ended.code == 0, "{ended:?}");
+    late.is_in(&target).await?;
+
+    let stray = env.headwater()?;
+    let daemon = format!(
+        "daemon --dir {} --listen 127.0.0.1:{} --store {copy}",
+        text(&stray.node_folder())?,
+        stray.port()
+    );
+    ends(&stray, &daemon, 1, "is a second copy").await?;
+    let mut second = recovered(encrypting(&env).await?, &copy).await?;
+    let catalogs = objects.list("catalog/00000001-").await?;
+    let of_recovery = objects.get(&catalogs.first().context("no catalog")?.key).await?;
+    ensure!(
+        !String::from_utf8_lossy(&of_recovery).contains("mongodb://"),
+        "the recovery left its catalog unsealed"
+    );
+    second.start_agent().await?;
+    let after = bank.add(120..160).await?;
+    succeeds(&second, "snapshot take bank --wait").await?;
+    for accounts in [early, after] {
+        ask(&second, &restore(&accounts.at)).await?;
+        accounts.is_in(&target).await?;
+    }
+    let status = ask(&second, "status").await?;
+    ensure!(
+        (0..3).all(|n| status["replica_sets"][n]["incarnation"] == 1),
+        "{status}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("damage");
+    let (source, vault) = (shop::source(&env).await?, env.new_folder("vault")?);
+    let copy = format!("file:{}", text(&vault)?);
+    let daemon = async || {
+        anyhow::Ok(copying(encrypting(&env).await?, &copy, "").with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s"))
+    };
+    let mut first = daemon().await?;
+    protect(&mut first, &source, &[]).await?;
+    let (snapshots, original) = (ask(&first, "snapshot list").await?, held(&source).await?);
+    let snapshot = format!("snapshot:{}", snapshots[0]["id"].as_str().context("no snapshot")?);
+    until_copied(&first, "0,0", 1).await?;
+
+    // Without the agent, nothing can come from the source.
+    first.agent()?.kill()?;
+    for is_deleted in [false, true] {
+        first.daemon()?.kill()?;
+        let pack = objects(&first, "/blocks/")?.remove(0);
+        if is_deleted {
+            std::fs::remove_file(pack)?;
+            let images = opened(&copy).await?.list("rs/default/rs0/images/").await?;
+            flip(&first.node_folder().join("store").join(&images[0].key), |len| len / 2)?;
+        } else {
+            flip(&pack, |len| len / 2)?;
+        }
+        first.start_daemon().await?;
+        ask(&first, "verify data default --full").await?;
+        is_restored(&env, &first, &["--at", &snapshot], &original).await?;
+    }
+
+    // A cluster that is recovered from the first store continues the copy, with another master key.
+    first.daemon()?.kill()?;
+    let mut second = recovered(daemon().await?, &format!("file:{}/store", text(&first.node_folder())?)).await?;
+    second.start_agent().await?;
+    let (at, changed) = (change(&second, &source).await?, held(&source).await?);
+    until_copied(&second, &at, 1).await?;
+    ask(&second, "deployment remove default --yes").await?;
+    std::fs::write(
+        env.path().join("master.keys"),
+        second.run(["key", "new", "rotated"]).await?.stdout,
+    )?;
+    until("the copy to need the new key", || async {
+        Ok(ends(&second, "key list", 0, "rotated").await.ok())
+    })
+    .await?;
+    is_restored(&env, &second, &["--store", &copy, "--at", &snapshot], &original).await?;
+    is_restored(&env, &second, &["--store", &copy, "--at", &at], &changed).await?;
+
+    ask(&second, &format!("deployment add default --uri {}", source.uri())).await?;
+    until_copied(&second, &at, 1).await?;
+    ask(
+        &second,
+        &format!("query default-removed-1 shop.orders --at {at} --store {copy}"),
+    )
+    .await?;
+
+    second.daemon()?.kill()?;
+    std::fs::remove_dir_all(&vault)?;
+    second.start_daemon().await?;
+    until("the alert", || async {
+        Ok(ends(&second, "status --check", 11, "the copy is empty").await.ok())
+    })
+    .await?;
+    let at = change(&second, &source).await?;
+    is_restored(&env, &second, &["--at", &at], &held(&source).await?).await
+}

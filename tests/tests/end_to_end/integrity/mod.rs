@@ -1,0 +1,5 @@
+//! Damage in the store and differences from the source are found, and never restored silently.
+
+mod checks;
+mod comparison;
+mod damage;

@@ -1,0 +1,80 @@
+//! The drill: a recovery kit and the store bring the data back after the daemon's machine is lost.
+
+use anyhow::{Result, ensure};
+use headwater_tests::verification::{compare, restored, until_stored};
+use headwater_tests::{Headwater, Process, S3, TestEnvironment, until};
+
+use super::{back_up, is_private, master_keys, private_file};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let bucket = S3::start().await?;
+    let lost = env.headwater()?;
+    let machine = lost.folder().to_owned();
+    let login = private_file(
+        &machine,
+        "login",
+        "[ops]\naws_access_key_id = id\naws_secret_access_key = secret\n",
+    )?;
+    let store = bucket.uri("drill").replace("id:secret@", "") + "&profile=ops&credentialsFile=" + &login;
+    let settings = format!(
+        "store:\n  uri: {store}\nencryption:\n  masterKeyFile: {}\n",
+        master_keys(&machine, "a")?
+    );
+    let mut lost = lost.with_env("HEADWATER_CONFIG", &private_file(&machine, "daemon.yaml", &settings)?);
+    let kit = env.path().join("kit");
+    let export = ["key", "export", "--to-dir", &kit.display().to_string()];
+    ensure!(
+        lost.run(export).await?.code == 4,
+        "the kit of an empty store recovers nothing"
+    );
+
+    let source = back_up(&env, &mut lost).await?;
+    let end = source.mark("end").await?;
+    until_stored(&lost, end).await?;
+    let has_snapshot = |plan: &serde_json::Value| plan.pointer("/replica_sets/0/snapshots/0").map(drop);
+    lost.until("the catalog", &["cluster", "recover", "--dry-run"], has_snapshot)
+        .await?;
+    master_keys(&machine, "b")?;
+    let refused = lost.run(export).await?;
+    ensure!(
+        refused.code == 1 && refused.stderr.contains("cannot be opened"),
+        "{refused:?}"
+    );
+    master_keys(&machine, "a")?;
+    lost.json(&[&export[..], &["--dry-run"]].concat()).await?;
+    ensure!(!kit.exists());
+    ensure!(lost.json(&export).await?["deployments"][0] == "default");
+    ensure!(is_private(&kit)? && is_private(&kit.join("master.keys"))?);
+    ensure!(lost.run(export).await?.code == 5, "a kit is never overwritten");
+    std::fs::copy(lost.log("daemon"), env.path().join("lost.log"))?;
+    drop(lost);
+    std::fs::remove_dir_all(machine)?;
+
+    let safe = env.path().join("safe");
+    std::fs::rename(kit, &safe)?;
+    let new = env.headwater()?;
+    let in_kit = |line: &str| {
+        let mut command = new.command(line.split(' '));
+        command.args([
+            "--config",
+            "recovery.yaml",
+            "--listen",
+            &format!("127.0.0.1:{}", new.port()),
+        ]);
+        command.arg("--dir").arg(new.node_folder()).current_dir(&safe);
+        command
+    };
+    for line in ["cluster recover --dry-run", "cluster recover --yes --force"] {
+        let ended = Headwater::end(in_kit(line)).await?;
+        ensure!(ended.code == 0, "{ended:?}");
+    }
+    let _daemon = Process::start("the new daemon", &mut in_kit("daemon"))?;
+    until("the new daemon", || async {
+        Ok((new.run(["timeline"]).await?.code == 0).then_some(()))
+    })
+    .await?;
+    let target = restored(&env, &new, &end.to_string()).await?;
+    compare(source.client(), target.client(), "the drill").await
+}

@@ -1,0 +1,5 @@
+//! What earlier releases stored still opens, and their daemons can be upgraded.
+
+mod fixtures;
+mod formats;
+mod upgrade;

@@ -1,0 +1,13 @@
+//! Restores of a replica set: their plans, points in time, targets and options.
+
+mod advice;
+mod definitions;
+mod dependencies;
+mod dumps;
+mod from_store;
+mod latest;
+mod mongorestore;
+mod options;
+mod plans;
+mod replacing;
+mod settings;

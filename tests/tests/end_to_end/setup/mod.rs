@@ -1,0 +1,6 @@
+//! Protected sources that the tests of several subjects start from.
+
+pub mod bank;
+pub mod case;
+pub mod orders;
+pub mod shop;

@@ -1,0 +1,6 @@
+//! A source changes, fails or loses data while it is backed up.
+
+mod changes;
+mod losses;
+mod members;
+mod outages;

@@ -1,0 +1,7 @@
+//! Directories, buckets and MongoDB as backing stores, also when they fail.
+
+mod backends;
+mod conformance;
+mod directories;
+mod health;
+mod rights;

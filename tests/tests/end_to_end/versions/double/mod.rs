@@ -1,0 +1,162 @@
+//! A double of 9.0 and later, which conda-forge does not have: a proxy of the wire protocol before a genuine mongod. The mongod
+//! stores, replicates and answers; the proxy refuses and rewrites the commands that differ in the release that it stands for.
+
+mod dialect;
+mod viewless;
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use bson::{Bson, Document, doc};
+use headwater_tests::wire::Wire;
+use headwater_tests::{ReplicaSet, TestEnvironment};
+use mongodb::Client;
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::versions::steps::single;
+use dialect::Dialect;
+
+const OP_MSG: i32 = 2013;
+
+/// Changes the reply to a command.
+type Change = Box<dyn FnMut(&Document, &mut Document) + Send>;
+
+/// A running double of a replica set with one member. The proxy ends with the test's runtime.
+pub struct Double {
+    /// The real server, which shows what was stored.
+    pub behind: ReplicaSet,
+    pub uri: String,
+    pub client: Client,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    dialect: Dialect,
+    change: Change,
+}
+
+impl Double {
+    /// Starts a double of this release.
+    pub async fn start(env: &TestEnvironment, release: &'static str) -> Result<Double> {
+        Double::before(env.replica_set(single("8.0")).await?, Some(release)).await
+    }
+
+    /// Starts the proxy before a server that runs. Without a release, the server answers as it is.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a proxy of the test's own, beside the processes under test"
+    )]
+    pub async fn before(behind: ReplicaSet, release: Option<&'static str>) -> Result<Double> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?.to_string();
+        let uri = format!("mongodb://{address}/?replicaSet={}", behind.name());
+        let state = Arc::new(Mutex::new(State {
+            dialect: Dialect::new(release, address),
+            change: Box::new(|_, _| {}),
+        }));
+        let (server, shared) = (behind.member(0).address(), state.clone());
+        tokio::spawn(async move {
+            while let Ok((caller, _)) = listener.accept().await {
+                tokio::spawn(serve(caller, server.clone(), shared.clone()));
+            }
+        });
+        let client = Client::with_uri_str(&uri).await?;
+        Ok(Double {
+            behind,
+            uri,
+            client,
+            state,
+        })
+    }
+
+    /// Stands for another release from now on.
+    pub fn set_release(&self, release: &'static str) {
+        self.state.lock().dialect.release = Some(release);
+    }
+
+    /// Calls `change` with every command from now on, and with the reply that the double is about to send.
+    pub fn on_reply(&self, change: impl FnMut(&Document, &mut Document) + Send + 'static) {
+        self.state.lock().change = Box::new(change);
+    }
+}
+
+/// The reply to a command that fails.
+pub fn refusal(code: i32, message: &str) -> Document {
+    doc! { "ok": 0.0, "code": code, "codeName": "Refused", "errmsg": message }
+}
+
+/// The results in the reply of a cursor.
+pub fn batch(reply: &mut Document) -> Option<&mut Vec<Bson>> {
+    let cursor = reply.get_document_mut("cursor").ok()?;
+    cursor.iter_mut().find_map(|(_, value)| value.as_array_mut())
+}
+
+/// The documents in the reply of a cursor; none in any other reply.
+pub fn results(reply: &mut Document) -> impl Iterator<Item = &mut Document> {
+    batch(reply).into_iter().flatten().filter_map(Bson::as_document_mut)
+}
+
+/// A field of text; empty if it is missing.
+pub fn text<'a>(document: &'a Document, name: &str) -> &'a str {
+    document.get_str(name).unwrap_or_default()
+}
+
+/// The name of a command, which is its first field.
+fn name_of(command: &Document) -> &str {
+    command.keys().next().map_or("", String::as_str)
+}
+
+/// Answers the commands of one connection until it is closed.
+async fn serve(mut caller: TcpStream, server: String, state: Arc<Mutex<State>>) -> Result<()> {
+    caller.set_nodelay(true)?;
+    let mut server = Wire::connect(&server).await?;
+    loop {
+        let (id, command) = receive(&mut caller).await?;
+        let translated = state.lock().dialect.request(&command);
+        let mut reply = match translated {
+            Ok(translated) => server.ask(text(&command, "$db"), &translated).await?,
+            Err((code, message)) => refusal(code, message),
+        };
+        {
+            let mut state = state.lock();
+            state.dialect.reply(&command, &mut reply);
+            (state.change)(&command, &mut reply);
+        }
+        let body = reply.to_vec()?;
+        // The header and the flags are five numbers; one byte says that the only section is the body.
+        let header = [i32::try_from(5 * 4 + 1 + body.len())?, 0, id, OP_MSG, 0].map(i32::to_le_bytes);
+        caller.write_all(&[header.as_flattened(), &[0], &body].concat()).await?;
+    }
+}
+
+/// Reads a request: its id, and its command. Sequences of documents become arrays of the command.
+async fn receive(caller: &mut TcpStream) -> Result<(i32, Document)> {
+    let mut header = [0; 5];
+    for number in &mut header {
+        *number = caller.read_i32_le().await?;
+    }
+    let [length, id, _, kind, _] = header;
+    ensure!(kind == OP_MSG, "a message of kind {kind}");
+    let mut sections = vec![0; usize::try_from(length)? - size_of_val(&header)];
+    caller.read_exact(&mut sections).await?;
+    let (mut rest, mut command, mut sequences) = (&sections[..], Document::new(), Document::new());
+    while let Some((kind, after)) = rest.split_first() {
+        let length = u32::from_le_bytes(*after.first_chunk().context("a section without a length")?);
+        let section;
+        (section, rest) = after.split_at(length as usize);
+        if *kind == 0 {
+            command = Document::from_reader(section)?;
+            continue;
+        }
+        let name = std::ffi::CStr::from_bytes_until_nul(&section[4..])?.to_str()?;
+        let (mut bytes, mut documents) = (&section[4 + name.len() + 1..], Vec::new());
+        while !bytes.is_empty() {
+            documents.push(Document::from_reader(&mut bytes)?);
+        }
+        sequences.insert(name, documents);
+    }
+    command.extend(sequences);
+    Ok((id, command))
+}
