@@ -10,9 +10,29 @@ permissions:
 
 jobs:
   nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The parts of `xtask/src/matrix.rs`.
+        part:
+          - rustdoc
+          - simulation
+          - fresh-seeds
+          - upgrade
+          - older-upgrades
+          - ddl-6-7
+          - ddl-8.0
+          - ddl-8.3
+          - sharding
+          - undo
+          - reading
+          - failover
+          - stores
+          - other
+          - large
     runs-on: ubuntu-24.04
-    # The most that a hosted runner allows.
-    timeout-minutes: 360
+    # Twice the budget of a part on two cores.
+    timeout-minutes: 120
     container:
       image: rust:bookworm
       # Some tests create namespaces and mount file systems.
@@ -26,4 +46,4 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           packages: chromium fish iproute2 procps python3-pip zsh zstd
-      - run: cargo xtask test --matrix
+      - run: cargo xtask test --matrix ${{ matrix.part }}

@@ -10,10 +10,8 @@ const DOCS: &str = "HEADWATER_DOCS";
 /// Writes `docs/openapi.json` and the generated parts of `api.md` and `permissions.md` in `docs/reference/`.
 pub fn write() -> Result<()> {
     schemas().with(DOCS, "write").run()?;
-    // One test at a time, since some write the same page. The selection has all libraries and an integration test, because
-    // with another choice of packages cargo would compile the dependencies again.
-    let selection = ["test", "--workspace", "--lib", "--test", "tidy", "docs::"];
-    let pages = [&selection[..], &["--", "--test-threads=1"]].concat();
+    // One test at a time, since some write the same page.
+    let pages = ["test", "--workspace", "--lib", "docs::", "--", "--test-threads=1"];
     cargo(&pages).with(DOCS, "write").run()
 }
 

@@ -18,9 +18,37 @@ pub fn cargo<'a>(arguments: &[&'a str]) -> Step<'a> {
     program(cargo_program(), arguments)
 }
 
+/// Builds these programs of the workspace and nothing else, in a profile such as `dev`.
+pub fn build<'a>(profile: &'a str, programs: &[&'a str]) -> Step<'a> {
+    // The whole workspace is selected, so that dependencies have the features that the tests have compiled them with.
+    let mut step = cargo(&["build", "--workspace", "--profile", profile]);
+    step.arguments
+        .extend(programs.iter().flat_map(|program| ["--bin", program]));
+    step
+}
+
+/// Builds `headwater` and the harness of `tests/`, and returns the step that runs a task of the harness.
+pub fn harness<'a>(profile: &'a str, task: &'a str, arguments: &[&'a str]) -> Result<Step<'a>> {
+    build(profile, &["headwater", "harness"]).run()?;
+    Ok(built(profile, "harness", &[&[task], arguments].concat()))
+}
+
+/// Runs a step while `install` downloads what the next one needs, since the one waits for the processor and the other for
+/// the network.
+pub fn while_installing(step: Step<'_>, install: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    std::thread::scope(|scope| {
+        let installing = scope.spawn(install);
+        step.run()?;
+        installing
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 /// Runs a program of this workspace that is already built.
 pub fn built<'a>(profile: &str, name: &str, arguments: &[&'a str]) -> Step<'a> {
-    program(target().join(profile).join(name), arguments)
+    let directory = if profile == "dev" { "debug" } else { profile };
+    program(target().join(directory).join(name), arguments)
 }
 
 /// Runs any program in the workspace.

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use xtask::mongod;
 
-use crate::chores::{Step, cargo, program, target, workspace};
+use crate::chores::{Step, build, program, target, workspace};
 
 /// What `cargo xtask console` can do.
 #[derive(Clone, Copy, Subcommand)]
@@ -48,8 +48,7 @@ fn build_program() -> Result<()> {
     if std::env::var_os("HEADWATER_BIN").is_some() {
         return Ok(());
     }
-    // A test is selected too, since cargo would otherwise compile the dependencies again.
-    cargo(&["build", "--workspace", "--bin", "headwater", "--test", "tidy"]).run()
+    build("dev", &["headwater"]).run()
 }
 
 /// A script of npm. Its packages are installed first, unless they are newer than the lock file.

@@ -2,48 +2,25 @@
 
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use xtask::mongod;
 
-use crate::chores::{built, cargo};
+use crate::chores::{build, built, while_installing};
 
-/// The compiler's name for this platform. Dependencies of other platforms are not fetched.
-fn host() -> Result<String> {
-    let version = std::process::Command::new("rustc").arg("-vV").output()?;
-    let version = String::from_utf8(version.stdout)?;
-    let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("rustc does not name its host")?.to_owned())
-}
-
-/// Fetches dependencies, compiles and runs the demo, and prints how long each step took.
+/// Compiles the demo while MongoDB is downloaded, runs it, and prints how long each step took.
 #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
 pub fn run() -> Result<()> {
-    let mut times = Vec::new();
-    let mut timed = |what: &str, step: &dyn Fn() -> Result<()>| -> Result<()> {
-        let began = Instant::now();
-        step()?;
-        times.push(format!("{what} {} s", began.elapsed().as_secs()));
-        Ok(())
-    };
-    timed("fetching", &|| {
-        mongod::install(&mongod::default_release())?;
-        cargo(&["fetch", "--locked", "--target", &host()?]).run()
-    })?;
-    // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.
-    timed("compiling", &|| {
-        cargo(&[
-            "build",
-            "--workspace",
-            "--bin",
-            "headwater",
-            "--bin",
-            "demo",
-            "--test",
-            "tidy",
-        ])
-        .run()
-    })?;
-    timed("running", &|| built("debug", "demo", &[]).run())?;
-    eprintln!("── {}", times.join(", "));
+    let began = Instant::now();
+    // The files of incremental compilation only pay off in a second build, which a newcomer does not wait for.
+    let compile = build("dev", &["headwater", "demo"]).with("CARGO_INCREMENTAL", "0");
+    while_installing(compile, || mongod::install(&mongod::default_release()).map(drop))?;
+    let compiled = began.elapsed();
+    built("dev", "demo", &[]).run()?;
+    let ran = began.elapsed() - compiled;
+    eprintln!(
+        "── compiling and downloading {} s, running {} s",
+        compiled.as_secs(),
+        ran.as_secs()
+    );
     Ok(())
 }

@@ -11,14 +11,12 @@ pub fn make(format: u32, ask_again: bool, names: &[String]) -> Result<()> {
     let release = RELEASES.iter().find(|release| release.format == format);
     let release = release.with_context(|| format!("no release writes format {format}"))?;
     let (released, format) = (builds::headwater_at(release.commit)?, format.to_string());
-    // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.
-    chores::cargo(&["build", "--workspace", "--bin", "fixtures", "--test", "tidy"]).run()?;
     let arguments: Vec<&str> = [release.commit, &format]
         .into_iter()
         .chain(ask_again.then_some("--ask-again"))
         .chain(names.iter().map(String::as_str))
         .collect();
-    chores::built("debug", "fixtures", &arguments)
+    chores::harness("dev", "fixtures", &arguments)?
         .with("HEADWATER_BIN", released.display().to_string())
         .with("HEADWATER_MONGODB", release.mongodb)
         .run()

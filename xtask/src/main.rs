@@ -6,6 +6,7 @@ mod console;
 mod demo;
 mod fixtures;
 mod lint;
+mod matrix;
 mod named;
 mod package;
 mod test;
@@ -28,17 +29,23 @@ enum Chore {
     /// Runs a tier of tests, or the tests with NAME in their names, after installing what they need.
     Test {
         /// Part of the names of tests, of any tier.
-        #[arg(conflicts_with_all = ["tier", "matrix"])]
+        #[arg(conflicts_with_all = ["tier", "matrix", "no_run"])]
         name: Option<String>,
-        /// The tier.
-        #[arg(long, value_enum, default_value = "first")]
-        tier: Tier,
-        /// Short for `--tier matrix`.
-        #[arg(long, conflicts_with = "tier")]
-        matrix: bool,
+        /// The tiers, separated by commas.
+        #[arg(long, value_enum, value_delimiter = ',', default_value = "first")]
+        tier: Vec<Tier>,
+        /// Runs these parts of the long tests, or all; needs root, Chromium, Node, zsh and fish.
+        #[arg(long, value_name = "PART", num_args = 0.., value_parser = matrix::names(), conflicts_with = "tier")]
+        matrix: Option<Vec<String>>,
+        /// Only builds the tiers, and installs what they need.
+        #[arg(long, conflicts_with = "matrix")]
+        no_run: bool,
     },
     /// Checks format, lints, types and documentation.
-    Lint,
+    Lint {
+        /// Only these checks.
+        checks: Vec<lint::Check>,
+    },
     /// Runs `.ci/run`: everything that a change must pass.
     Verify,
     /// Checks the licences, sources and advisories of dependencies, with these arguments for `cargo deny check`.
@@ -254,8 +261,12 @@ enum MongodChore {
 fn main() -> Result<()> {
     match Arguments::parse().chore {
         Chore::Test { name: Some(name), .. } => named::run(&name),
-        Chore::Test { tier, matrix, .. } => test::run(if matrix { Tier::Matrix } else { tier }),
-        Chore::Lint => lint::run(),
+        Chore::Test {
+            matrix: Some(parts), ..
+        } => matrix::run(&parts),
+        Chore::Test { tier, no_run: true, .. } => test::prepare(&tier),
+        Chore::Test { tier, .. } => test::run(&tier),
+        Chore::Lint { checks } => lint::run(&checks),
         Chore::Verify => chores::program("bash", &[".ci/run"]).run(),
         Chore::Deny { checks } => lint::deny(&checks),
         Chore::Sim { seeds, hours } => sim(seeds, hours),
@@ -307,14 +318,8 @@ fn main() -> Result<()> {
         } => {
             let numbers = [every, u64::from(instants), seed].map(|number| number.to_string());
             let [every, instants, seed] = &numbers;
-            bank(&[
-                &minutes.to_string(),
-                &shards.to_string(),
-                every,
-                instants,
-                seed,
-                &kills.to_string(),
-            ])
+            let (minutes, shards, kills) = (minutes.to_string(), shards.to_string(), kills.to_string());
+            chores::harness("dev", "bank", &[&minutes, &shards, every, instants, seed, &kills])?.run()
         }
         Chore::Stall { rounds, shards, dev } => measured_for("stall", rounds, &shards, dev),
         Chore::Compare {
@@ -336,15 +341,14 @@ fn main() -> Result<()> {
 }
 
 fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
-    // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.
-    chores::cargo(&["build", "--workspace", "--bin", "simulation", "--test", "simulation"]).run()?;
+    chores::build("dev", &["simulation"]).run()?;
     let hours = hours.map(|hours| hours.to_string());
     let range = seeds.unwrap_or_else(|| "0..200".to_owned());
     let arguments = match &hours {
         Some(hours) => ["--hours", hours],
         None => ["--seeds", &range],
     };
-    chores::built("debug", "simulation", &arguments).run()
+    chores::built("dev", "simulation", &arguments).run()
 }
 
 const BENCH_PARTS: [&str; 16] = [
@@ -391,12 +395,12 @@ fn monitoring() -> Result<()> {
 }
 
 fn storm(faults: usize, seed: u64) -> Result<()> {
-    chores::cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
+    chores::cargo(&["build", "--workspace", "--bin", "headwater", "--test", "end_to_end"]).run()?;
     let storm = [
         "test",
         "--workspace",
         "--test",
-        "cluster",
+        "end_to_end",
         "--",
         "--nocapture",
         "--ignored",
@@ -408,20 +412,9 @@ fn storm(faults: usize, seed: u64) -> Result<()> {
         .run()
 }
 
-fn bank(arguments: &[&str]) -> Result<()> {
-    chores::cargo(&["build", "--workspace", "--bins", "--tests"]).run()?;
-    chores::built("debug", "bank", arguments).run()
-}
-
-/// Builds the release profile, or that of tests with `dev`, and runs a program that measures.
-fn measured(name: &str, arguments: &[&str], dev: bool) -> Result<()> {
-    let mut build = vec!["build", "--workspace", "--bins"];
-    if !dev {
-        build.push("--release");
-    }
-    chores::cargo(&build).run()?;
-    let profile = if dev { "debug" } else { "release" };
-    chores::built(profile, name, arguments).run()
+/// Runs a task of the harness that measures, in the release profile, or in that of tests with `dev`.
+fn measured(task: &str, arguments: &[&str], dev: bool) -> Result<()> {
+    chores::harness(if dev { "dev" } else { "release" }, task, arguments)?.run()
 }
 
 fn install(versions: &[String]) -> Result<()> {
@@ -438,17 +431,6 @@ fn install(versions: &[String]) -> Result<()> {
 
 fn start(version: &str, members: usize) -> Result<()> {
     mongod::install(version)?;
-    let members = members.to_string();
-    chores::cargo(&[
-        "run",
-        "--quiet",
-        "--package",
-        "headwater-tests",
-        "--bin",
-        "replica_set",
-        "--",
-        version,
-        &members,
-    ])
-    .run()
+    chores::build("dev", &["harness"]).run()?;
+    chores::built("dev", "harness", &["replica_set", version, &members.to_string()]).run()
 }

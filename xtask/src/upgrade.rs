@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use anyhow::{Context, Result};
 use xtask::{builds, mongod};
 
-use crate::chores::{built, cargo};
+use crate::chores::harness;
 
 /// The cases: three daemons one after the other, a single one, and three of which one does not answer.
 pub const CASES: [&str; 3] = ["rolling", "one", "silent"];
@@ -16,12 +16,10 @@ pub fn run(commit: &str, only: Option<&str>, seed: Option<u64>) -> Result<()> {
     let release = builds::RELEASES.iter().find(|release| release.commit == commit);
     let mongodb = release.map_or_else(mongod::default_release, |release| release.mongodb.to_owned());
     let old = old.to_str().context("the cache folder has a name that is no text")?;
-    // A test is built as well, so that dependencies have the same features as for the tests and are compiled only once.
-    cargo(&["build", "--workspace", "--bins", "--test", "tidy"]).run()?;
     // The standard library seeds every such state at random, which saves another dependency.
     let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(commit) % 100_000);
     for case in CASES.into_iter().filter(|case| only.is_none_or(|only| only == *case)) {
-        built("debug", "upgrade", &[old, case, &seed.to_string()])
+        harness("dev", "upgrade", &[old, case, &seed.to_string()])?
             .with("HEADWATER_MONGODB", &mongodb)
             .run()?;
     }

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::dist;
 use super::files::require;
-use crate::chores::{built, cargo};
+use crate::chores::harness;
 
 /// The checks, and the programs that each needs.
 pub const CHECKS: [(&str, &[&str]); 7] = [
@@ -29,11 +29,9 @@ pub fn run(names: &[String]) -> Result<()> {
         );
         require(programs, "docs/internals/development.md says where to get it")?;
     }
-    // With a test in the selection, the dependencies have the features that they were compiled with for the tests.
-    cargo(&["build", "--workspace", "--bin", "installed", "--test", "tidy"]).run()?;
     for (name, _) in chosen {
         let script = format!("packaging/check/{name}.sh");
-        built("debug", "installed", &[&script])
+        harness("dev", "installed", &[&script])?
             .with("DIST", dist().to_string_lossy())
             .run()?;
     }

@@ -1,0 +1,147 @@
+//! `cargo xtask test --matrix`: the checks that are too long for the gate, in parts that a workflow runs side by side.
+//!
+//! Each part should take less than an hour on two cores, from nothing. Split one that outgrows that.
+
+use anyhow::{Result, ensure};
+use xtask::builds;
+
+use crate::chores::{build, built};
+use crate::lint::Check;
+use crate::test::{Tier, nextest, prepare};
+
+/// Fresh seeds in one run. At the last measured rate of one failure in 3400 seeds, most nights would find such a bug.
+const FRESH_SEEDS: &str = "3000";
+
+/// What a part runs.
+#[derive(Clone, Copy)]
+enum Work {
+    /// The ignored tests that this filter of nextest selects, unless an earlier part has them.
+    Ignored(&'static str),
+    /// Anything else.
+    Other(fn() -> Result<()>),
+}
+
+/// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
+const PARTS: [(&str, Work); 15] = [
+    ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
+    ("simulation", Work::Ignored("package(simulation)")),
+    ("fresh-seeds", Work::Other(fresh_seeds)),
+    ("upgrade", Work::Ignored(UPGRADES)),
+    ("older-upgrades", Work::Other(older_upgrades)),
+    (
+        "ddl-6-7",
+        Work::Ignored("test(every_instant_of_6_) | test(every_instant_of_7_)"),
+    ),
+    ("ddl-8.0", Work::Ignored("test(every_instant_of_8_0)")),
+    ("ddl-8.3", Work::Ignored("test(every_instant_of_8_3)")),
+    ("sharding", Work::Ignored("test(/^(sharding|versions)::/)")),
+    ("undo", Work::Ignored("test(/^undo::/)")),
+    ("reading", Work::Ignored("test(/^(dbpath|query_language|reading)::/)")),
+    ("failover", Work::Ignored("test(/^(backup|failover)::/)")),
+    ("stores", Work::Ignored("test(/^(integrity|protection|stores)::/)")),
+    ("other", Work::Ignored("all()")),
+    ("large", Work::Other(large)),
+];
+
+/// The tests that need a build of the last release.
+const UPGRADES: &str = "test(/^releases::upgrade::/)";
+
+/// The names of the parts.
+pub fn names() -> [&'static str; PARTS.len()] {
+    PARTS.map(|(name, _)| name)
+}
+
+/// Runs these parts, or all. A failure of one does not hide the results of the others, since a run takes long.
+#[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
+pub fn run(wanted: &[String]) -> Result<()> {
+    let (mut report, mut failed) = (String::new(), Vec::new());
+    for (place, (name, work)) in PARTS.into_iter().enumerate() {
+        if !wanted.is_empty() && !wanted.iter().any(|wanted| wanted == name) {
+            continue;
+        }
+        let began = std::time::Instant::now();
+        let outcome = match work {
+            Work::Ignored(own) => ignored(own, &PARTS[..place]),
+            Work::Other(run) => run(),
+        };
+        let verdict = outcome.map_or_else(
+            |error| {
+                failed.push(name);
+                format!("{error:#}")
+            },
+            |()| "passed".to_owned(),
+        );
+        report += &format!("{name}, {} s: {verdict}\n", began.elapsed().as_secs());
+    }
+    eprint!("{report}");
+    ensure!(
+        failed.is_empty(),
+        "to repeat what failed: cargo xtask test --matrix {}",
+        failed.join(" ")
+    );
+    Ok(())
+}
+
+fn ignored(own: &str, earlier: &[(&str, Work)]) -> Result<()> {
+    prepare(&[Tier::Matrix])?;
+    if own == UPGRADES {
+        // The tests would build it themselves, but within their timeouts.
+        builds::headwater_at(builds::LATEST.commit)?;
+    }
+    nextest(&[
+        "--profile=matrix",
+        "--run-ignored=only",
+        "--filterset",
+        &filter(own, earlier),
+    ])?
+    .run()
+}
+
+/// The filter for the tests that `own` selects and no earlier part has.
+fn filter(own: &str, earlier: &[(&str, Work)]) -> String {
+    earlier.iter().fold(format!("({own})"), |filter, (_, work)| match work {
+        Work::Ignored(taken) => format!("{filter} - ({taken})"),
+        Work::Other(_) => filter,
+    })
+}
+
+fn fresh_seeds() -> Result<()> {
+    build("release", &["simulation"]).run()?;
+    built("release", "simulation", &["--fresh", FRESH_SEEDS]).run()
+}
+
+/// Upgrades from the releases before the last one.
+fn older_upgrades() -> Result<()> {
+    let older = &builds::RELEASES[..builds::RELEASES.len() - 1];
+    older
+        .iter()
+        .try_for_each(|release| crate::upgrade::run(release.commit, None, Some(7)))
+}
+
+/// The tests that scale, at their largest sizes.
+fn large() -> Result<()> {
+    prepare(&[Tier::Matrix])?;
+    let scaled = nextest(&["--profile=scaled"])?.with("HEADWATER_LONG", "1").run();
+    scaled.and(crate::console::test(true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nightly_workflow_runs_every_part() {
+        let workflow = include_str!("../../.github/workflows/nightly.yml");
+        let parts = workflow.lines().skip_while(|line| line.trim() != "part:").skip(1);
+        let parts: Vec<&str> = parts.map_while(|line| line.trim().strip_prefix("- ")).collect();
+        assert_eq!(parts, names());
+    }
+
+    #[test]
+    fn every_ignored_test_is_in_exactly_one_part() {
+        let earlier = [("a", Work::Ignored("test(a) | test(b)")), ("b", Work::Other(large))];
+        assert_eq!(filter("all()", &earlier), "(all()) - (test(a) | test(b))");
+        let last = PARTS.iter().rfind(|(_, work)| matches!(work, Work::Ignored(_)));
+        assert!(matches!(last, Some((_, Work::Ignored("all()")))));
+    }
+}
