@@ -32,3 +32,8 @@ pub fn flip(file: &Path, at: impl Fn(usize) -> usize) -> Result<()> {
     *bytes.get_mut(at).context("no such byte")? ^= 0x10;
     Ok(std::fs::write(file, bytes)?)
 }
+
+/// What a daemon logs when it finds a pack of the deployment `default` damaged or missing.
+pub const PACK_IS_DAMAGED: &str = "damage: rs/default/rs0/blocks/";
+/// What it logs when it has replaced such a pack.
+pub const PACK_IS_REPAIRED: &str = "damage, repaired: rs/default/rs0/blocks/";

@@ -176,7 +176,7 @@ pub async fn repair(
 
 /// Fills a replica set of one member, backs up the deployment at `uri` that it belongs to, and lets it diverge.
 pub async fn diverged(env: &TestEnvironment, source: &mut ReplicaSet, uri: &str) -> Result<Headwater> {
-    env.expect_error("damage");
+    env.expect_error("damage: source/");
     env.expect_error("changes matched no document");
     fill(source).await?;
     let mut headwater = env.headwater()?;

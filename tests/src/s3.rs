@@ -89,6 +89,20 @@ impl S3 {
         exchange(self.port, &format!("{method} {target}"), &signed(method, &target), body).await
     }
 
+    /// Sets the mode and the days for which a versioned bucket locks new objects, or removes that rule.
+    pub async fn set_default_retention(&self, rule: Option<(&str, u32)>) -> Result<()> {
+        let rule = rule.map(|(mode, days)| {
+            format!("<Rule><DefaultRetention><Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule>")
+        });
+        let body = format!(
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{}</ObjectLockConfiguration>",
+            rule.unwrap_or_default()
+        );
+        let (status, answer) = self.request("PUT", "?object-lock=", &body).await?;
+        ensure!(status == 200, "{answer}");
+        Ok(())
+    }
+
     /// Sends a deletion with a key that [`S3::restricted_uri`] has written.
     pub async fn delete_with(&self, file: &Path, target: &str) -> Result<(u16, String)> {
         let (text, target) = (std::fs::read_to_string(file)?, format!("/{BUCKET}{target}"));

@@ -118,7 +118,8 @@ impl ResponseError for ApiError {
 
     fn error_response(&self) -> HttpResponse {
         if self.status == StatusCode::INTERNAL_SERVER_ERROR {
-            tracing::error!(message = self.refusal.message, "request hit a bug in Headwater");
+            // The cause may be damage in the store, so only the message says whether it is a bug.
+            tracing::error!("request failed: {}", self.refusal.message);
         }
         let mut response = HttpResponse::build(self.status);
         match self.status {

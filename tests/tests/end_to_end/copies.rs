@@ -1,12 +1,12 @@
 //! A second copy outlasts the first store with all its daemons, and heals it while both exist.
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::damage::{flip, objects};
+use headwater_tests::damage::{PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::s3::elements;
 use headwater_tests::{Cluster, Headwater, ReplicaSetSpec, S3, TestEnvironment, until};
 use serde_json::Value;
 
-use crate::protection::versioned_buckets::{set_rule, with_policy};
+use crate::protection::versioned_buckets::with_policy;
 use crate::setup::bank::Bank;
 use crate::setup::shop::{
     self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
@@ -41,7 +41,7 @@ async fn a_sharded_cluster_returns_from_its_locked_copy_after_the_first_site_is_
     let (cluster, site, vault, target) =
         tokio::try_join!(Cluster::start(&env, 2), S3::start(), S3::start_versioned(), target)?;
     let mut bank = Bank::open(&cluster).await?;
-    set_rule(&vault, Some(("COMPLIANCE", 1))).await?;
+    vault.set_default_retention(Some(("COMPLIANCE", 1))).await?;
     let copy = with_policy(&env, &vault, "Daemons").await?;
     let mut first = copying(encrypting(&env).await?, &copy, ", extendLocks: on").with_store(&site.uri("p"));
     first.start_daemon().await?;
@@ -136,7 +136,8 @@ async fn a_sharded_cluster_returns_from_its_locked_copy_after_the_first_site_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_REPAIRED);
+    env.expect_error("repaired from a second copy");
     let (source, vault) = (shop::source(&env).await?, env.new_folder("vault")?);
     let copy = format!("file:{}", text(&vault)?);
     let daemon = async || {

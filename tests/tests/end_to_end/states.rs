@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_model::BackupState;
-use headwater_tests::damage::{flip, objects};
+use headwater_tests::damage::{PACK_IS_DAMAGED, flip, objects};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::shown::everywhere;
 use headwater_tests::verification::until_complete;
@@ -27,7 +27,7 @@ async fn set_password(source: &ReplicaSet, command: &str, password: &str) -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn each_state_is_shown_in_every_place() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_DAMAGED);
     let mut source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 400, 5000).await?;
     set_password(&source, "createUser", "old").await?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
-use headwater_tests::damage::{flip, objects};
+use headwater_tests::damage::{PACK_IS_DAMAGED, flip, objects};
 use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Authority, Headwater, Hook, ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use serde_json::Value;
@@ -46,7 +46,7 @@ async fn check(headwater: &Headwater, arguments: &[&str]) -> Result<(i32, Value)
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_block_is_found_and_never_restored_silently() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_DAMAGED);
     let (source, mut headwater) = backed_up(&env).await?;
     for arguments in [&[][..], &["--data"]] {
         let (code, view) = check(&headwater, arguments).await?;
@@ -161,7 +161,7 @@ fn parse(page: &str) -> Result<BTreeMap<String, f64>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_once() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_DAMAGED);
     let hook = Hook::start().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let shop: mongodb::Collection<Document> = source.client().database("shop").collection("orders");

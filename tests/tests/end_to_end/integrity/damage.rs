@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::damage::{flip, objects};
+use headwater_tests::damage::{PACK_IS_DAMAGED, PACK_IS_REPAIRED, flip, objects};
 use headwater_tests::verification::{comes_back, set_of};
 use headwater_tests::{Headwater, ReplicaSetSpec, TestEnvironment, until};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
+use serde_json::json;
 
 use crate::setup::shop::{self, Shop, change, dumped, held, is_restored, protect, text, without_listed};
 
@@ -42,7 +43,8 @@ async fn finds_damage(headwater: &Headwater) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_costs_one_range_until_that_is_read_from_the_source_again() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_DAMAGED);
+    env.expect_error(PACK_IS_REPAIRED);
     let source = shop::source(&env).await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
     protect(&mut headwater, &source, &[]).await?;
@@ -70,6 +72,18 @@ async fn a_flipped_bit_costs_one_range_until_that_is_read_from_the_source_again(
     ensure!(rejected.code == 8 && rejected.stderr.contains(range), "{rejected:?}");
     let timeline = headwater.json(&["timeline", "default"]).await?;
     ensure!(timeline["ranges"][0]["damaged"] == true, "{timeline}");
+
+    for skip_damaged in [false, true] {
+        let request = json!({ "at": "latest", "to": "archive", "skip_damaged": skip_damaged });
+        for route in ["restores/plan", "restores"] {
+            let route = format!("POST /api/v1/deployments/default/{route}");
+            let answer = headwater.json_by_http(&route, "admin.key", Some(&request)).await;
+            ensure!(answer.is_ok() == skip_damaged, "{route} {request}: {answer:?}");
+            if let Some(id) = answer.ok().and_then(|restore| restore["id"].as_u64()) {
+                headwater.json(&["restores", "cancel", &id.to_string()]).await?;
+            }
+        }
+    }
 
     let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let skipping = [
@@ -138,7 +152,7 @@ async fn a_flipped_bit_costs_one_range_until_that_is_read_from_the_source_again(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_last_slice_costs_no_earlier_instant() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error("damage: rs/default/rs0/oplog/");
     let source = shop::source(&env).await?;
     let mut headwater = env.headwater()?;
     protect(&mut headwater, &source, &[]).await?;
@@ -237,7 +251,11 @@ async fn restorable(
 #[tokio::test(flavor = "multi_thread")]
 async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    // Any object of the replica set may be hit.
+    env.expect_error("damage: rs/default/rs0/");
+    env.expect_error("damage, repaired: rs/default/rs0/");
+    env.expect_error("a pack is damaged; its blocks count as absent");
+    env.expect_error("request failed: object rs/default/rs0/");
     env.expect_error("does not exist in the store");
     let source = shop::source(&env).await?;
     let mut headwater = env.headwater()?;

@@ -188,21 +188,8 @@ async fn the_past_needs_versioning_and_is_listed_without_the_slices_that_were_me
 /// Gives the bucket a default retention, and starts the daemon again so that it sees that at once.
 async fn restart_with_rule(headwater: &mut Headwater, service: &S3, rule: Option<(&str, u32)>) -> Result<()> {
     headwater.daemon()?.kill()?;
-    set_rule(service, rule).await?;
+    service.set_default_retention(rule).await?;
     headwater.start_daemon().await
-}
-
-pub async fn set_rule(service: &S3, rule: Option<(&str, u32)>) -> Result<()> {
-    let rule = rule.map(|(mode, days)| {
-        format!("<Rule><DefaultRetention><Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule>")
-    });
-    let body = format!(
-        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{}</ObjectLockConfiguration>",
-        rule.unwrap_or_default()
-    );
-    let (status, answer) = service.request("PUT", "?object-lock=", &body).await?;
-    ensure!(status == 200, "{answer}");
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

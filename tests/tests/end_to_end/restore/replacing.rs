@@ -244,7 +244,7 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
     ensure!(mixed > 0, "no round interrupted the replacements");
 
     // No agent may read the lost block from the source again.
-    case.env.expect_error("damage");
+    case.env.expect_error(damage::PACK_IS_DAMAGED);
     case.headwater.agent()?.kill()?;
     furnish(target.client(), 1).await?;
     let old = read(&target).await?;

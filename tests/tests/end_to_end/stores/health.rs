@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use headwater_model::BackupState;
 use headwater_tests::daemon_logs::VERBOSE_LOG;
-use headwater_tests::damage::objects;
+use headwater_tests::damage::{PACK_IS_DAMAGED, objects};
 use headwater_tests::shown::everywhere;
 use headwater_tests::verification::comes_back;
 use headwater_tests::{S3, TestEnvironment, until};
@@ -53,7 +53,7 @@ async fn a_store_that_is_emptied_is_damaged_and_so_are_its_snapshots() -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_deletes_the_oldest_objects_shows_without_a_scrub() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    env.expect_error("damage");
+    env.expect_error(PACK_IS_DAMAGED);
     let source = shop::source(&env).await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_CHECKS_SOURCE_INTERVAL", "0s");
     protect(&mut headwater, &source, &[]).await?;
