@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use headwater_testkit::until_with_backoff;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,7 +14,6 @@ use tokio::net::TcpStream;
 use crate::certificates::Certificate;
 use crate::ports::free_port;
 use crate::process::{Process, log_tail};
-use crate::until;
 
 const SNAPSHOT_INTERVAL: &str = "HEADWATER_SNAPSHOTS_INTERVAL";
 const DELETION_DELAY: &str = "HEADWATER_STORE_DELETION_DELAY";
@@ -377,7 +377,7 @@ impl Headwater {
 
     /// Repeats a command with JSON output until `wanted` finds a value in it.
     pub async fn until<T>(&self, what: &str, arguments: &[&str], wanted: impl Fn(&Value) -> Option<T>) -> Result<T> {
-        let outcome = until(what, || async { Ok(wanted(&self.json(arguments).await?)) }).await;
+        let outcome = until_with_backoff(what, || async { Ok(wanted(&self.json(arguments).await?)) }).await;
         outcome.with_context(|| format!("the daemon's log ends so:\n{}", self.log_tail("daemon")))
     }
 

@@ -5,13 +5,13 @@ mod verification;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use headwater_testkit::until_with_backoff;
 use serde_json::Value;
 
 use crate::headwater::Headwater;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::proxy::{Proxy, Rules, Way};
-use crate::until;
 
 /// A cluster. Daemons and agents are counted from 0. The index of a daemon differs from the number of its node.
 #[derive(Debug)]
@@ -346,7 +346,7 @@ impl ThreeDaemons {
                 .ok()
                 .and_then(|answer| wanted(&answer)))
         };
-        until(what, ask).await.with_context(|| self.logs())
+        until_with_backoff(what, ask).await.with_context(|| self.logs())
     }
 
     /// The last lines of all logs.

@@ -12,4 +12,4 @@ pub use mongod::{Mongod, MongodSpec};
 pub use mongos::Mongos;
 pub use process::Process;
 pub use replica_set::{ReplicaSet, ReplicaSetSpec};
-pub use until::until;
+pub use until::{until, until_with_backoff};
