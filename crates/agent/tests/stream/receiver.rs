@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use headwater_block::slice::{self, LeafSlice};
 use headwater_host::Host;
-use headwater_model::{CollectionUuid, Incarnation};
+use headwater_model::{CollectionUuid, Incarnation, Ts};
 use headwater_protocol::agent::*;
 use headwater_protocol::comparison::CompareOrder;
 use headwater_protocol::frame::{Frame, FrameKind};
@@ -38,7 +38,8 @@ pub struct Kept {
     pub tip: Option<TailOrder>,
     /// Entries, in the order of the chain.
     pub entries: Vec<Vec<u8>>,
-    pub slices: usize,
+    /// The last entry of each oplog slice.
+    pub slice_ends: Vec<Ts>,
     pub faults: BTreeSet<String>,
     pub last_poll: Option<PollRequest>,
     pub fetch: Vec<FetchRequest>,
@@ -345,7 +346,7 @@ impl Kept {
                 return Err(Refusal { tail: Some(tip), ..gap });
             }
             self.entries.extend(divided(&frame, header.count)?);
-            self.slices += 1;
+            self.slice_ends.push(header.last.ts);
             self.tip = Some(TailOrder {
                 after: header.last,
                 previous_slice: checksum,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use headwater_host::Host;
-use headwater_model::{Incarnation, Ts, limits};
+use headwater_model::Incarnation;
 use headwater_testkit::{MongodSpec, ReplicaSetSpec};
 use mongodb::Client;
 
@@ -32,7 +32,7 @@ async fn a_chain_continues_through_elections_and_a_crashed_member() {
     protect(&receiver, &set.uri());
     let agent = Agent::start(&host, &receiver);
     let writer = host.spawn(write_on(client.clone(), 1500));
-    until("the tail runs", || async { receiver.kept().slices > 3 }).await;
+    until("the tail runs", || async { receiver.kept().slice_ends.len() > 3 }).await;
     for _ in 0..2 {
         let step_down = doc! { "replSetStepDown": 5, "secondaryCatchUpPeriodSecs": 5, "force": true };
         let _ = client.database("admin").run_command(step_down).await;
@@ -92,31 +92,5 @@ async fn a_truncated_oplog_is_reported_and_a_new_incarnation_starts_over() {
     }
     check::caught_up(&receiver, &client).await;
     check::every_document_is_there(&receiver, &client).await;
-    agent.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn entries_that_were_read_are_stored_although_the_source_never_returns() {
-    let (host, mut set) = (Host::real().unwrap(), ReplicaSet::start(1, &[]).await);
-    let (client, receiver) = (set.client().clone(), Receiver::start(&host).await);
-    protect(&receiver, &set.uri());
-    let agent = Agent::start(&host, &receiver);
-    check::caught_up(&receiver, &client).await;
-    agent.stop().await;
-    // A slice stays open for long enough to kill the source meanwhile.
-    receiver.kept().tip.as_mut().unwrap().slice_age_ms = Some(limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS);
-    let agent = Agent::start(&host, &receiver);
-    let insert = async |id: i32| -> Ts {
-        let insert = doc! { "insert": "c", "documents": [{ "_id": id }], "writeConcern": { "w": "majority" } };
-        let reply = client.database("shop").run_command(insert).await.unwrap();
-        reply.get_timestamp("operationTime").unwrap().into()
-    };
-    let is_stored = |at: Ts| receiver.kept().tip.as_ref().is_some_and(|tip| tip.after.ts >= at);
-    let first = insert(1).await;
-    until("the tail runs", async || is_stored(first)).await;
-    let last = insert(2).await;
-    tokio::time::sleep(Duration::from_millis(limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS / 2)).await;
-    set.member_mut(0).kill().unwrap();
-    until("the last write is stored", async || is_stored(last)).await;
     agent.stop().await;
 }

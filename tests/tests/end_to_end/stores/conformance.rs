@@ -6,15 +6,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt};
 use headwater_host::real::SystemClock;
 use headwater_host::{Host, WallClock};
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::conformance;
 use headwater_store::objects::{Objects, Put, StoreError};
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
-use headwater_tests::{Authority, Azure, Hook, ReplicaSetSpec, S3, TestEnvironment, azure, s3};
+use headwater_tests::{Authority, Azure, Hook, ReplicaSetSpec, S3, TestEnvironment, azure, s3, until};
 
 type Opening = BoxFuture<'static, Result<Arc<dyn Objects>, StoreError>>;
 
@@ -338,17 +338,31 @@ async fn a_sweep_beside_a_commit_leaves_the_bytes_of_the_object_alone() -> Resul
     let set = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     let uri = set.store_uri("backups");
     let store = opener(&uri, None)?().await?;
-    let data = doc! { "failCommands": ["commitTransaction"], "blockConnection": true, "blockTimeMS": 4000 };
-    let held_up = doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data };
-    set.client().database("admin").run_command(held_up).await?;
+    let admin = set.client().database("admin");
+    let hold_commits =
+        |mode: &str| admin.run_command(doc! { "configureFailPoint": "hangBeforeCommitingTxn", "mode": mode });
+    let until_running = async |what: &str, operation: Document| {
+        let pipeline = [doc! { "$currentOp": {} }, doc! { "$match": operation }];
+        until(what, async || {
+            Ok(admin.aggregate(pipeline.clone()).await?.try_next().await?)
+        })
+        .await
+    };
+    hold_commits("alwaysOn").await?;
     let bytes = Bytes::from(vec![7; 700_000]);
     let sweep = async {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        until_running("the commit", doc! { "command.commitTransaction": 1 }).await?;
         let pending = set.client().database("backups").collection::<Document>("pending");
         ensure!(
             pending.count_documents(doc! {}).await? == 1,
             "the write is not under way"
         );
+        // The sweep comes to this leftover after the write, so its removal shows that the sweep is over.
+        let last = bson::Binary {
+            subtype: bson::spec::BinarySubtype::Generic,
+            bytes: vec![255; 16],
+        };
+        pending.insert_one(doc! { "_id": last, "dropped": true }).await?;
         let places = StoreUris {
             blocks: uri.parse().map_err(|fault: String| anyhow::anyhow!(fault))?,
             oplog: None,
@@ -359,14 +373,19 @@ async fn a_sweep_beside_a_commit_leaves_the_bytes_of_the_object_alone() -> Resul
             ..Host::real()?
         };
         let opened = open(&places, Access::Write, &host).await?;
-        // The daemon cleans up in the background. This is longer than the commit takes.
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        let blocked = doc! { "ns": "backups.pending", "writeConflicts": { "$gt": 0 } };
+        until_running("the sweep to wait for the commit", blocked).await?;
+        hold_commits("off").await?;
+        until("the end of the sweep", async || {
+            Ok((pending.count_documents(doc! {}).await? == 0).then_some(()))
+        })
+        .await?;
         drop(opened);
         Ok(())
     };
-    let (put, swept) = futures::join!(store.put_new("k", bytes.clone()), sweep);
-    swept?;
-    ensure!(put? == Put::Created);
+    let put = async { anyhow::Ok(store.put_new("k", bytes.clone()).await?) };
+    let (put, ()) = futures::try_join!(put, sweep)?;
+    ensure!(put == Put::Created);
     ensure!(store.get("k").await? == bytes);
     Ok(())
 }
