@@ -13,12 +13,14 @@ use crate::entropy::BEGIN_SECONDS;
 thread_local! {
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
     static SKIPPED_MS: Cell<u64> = const { Cell::new(0) };
+    static LATEST_SHOWN_MS: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Starts the virtual time of a world.
 pub fn begin() {
     BEGAN.set(Some(Instant::now()));
     SKIPPED_MS.set(0);
+    LATEST_SHOWN_MS.set(0);
 }
 
 /// Sets every clock of the world forward; nothing happens in between.
@@ -38,9 +40,9 @@ pub fn elapsed_ms() -> u64 {
     })
 }
 
-/// Whether [`skip`] was called.
-pub fn was_skipped() -> bool {
-    SKIPPED_MS.get() > 0
+/// The latest time that any clock has shown, in milliseconds since 1970.
+pub fn latest_shown_ms() -> i64 {
+    LATEST_SHOWN_MS.get()
 }
 
 /// The correct time, in milliseconds since 1970.
@@ -77,6 +79,8 @@ impl WallClock for Clock {
     fn now_ms(&self) -> i64 {
         let elapsed = i64::try_from(elapsed_ms()).unwrap_or(i64::MAX);
         let drift = elapsed / 1000 * self.0.drift_ppm.load(Ordering::Relaxed) / 1000;
-        true_ms() + drift + self.0.offset_ms.load(Ordering::Relaxed)
+        let shown = true_ms() + drift + self.0.offset_ms.load(Ordering::Relaxed);
+        LATEST_SHOWN_MS.set(LATEST_SHOWN_MS.get().max(shown));
+        shown
     }
 }

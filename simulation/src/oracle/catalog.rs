@@ -62,7 +62,7 @@ pub enum StateRegression {
     },
 }
 
-/// Whether the snapshot may have expired: it had an expiry date, was not kept by a user, and a newer one exists.
+/// Whether the snapshot may have expired: a clock has shown its expiry date, no user kept it, and a newer one exists.
 fn may_expire(
     set: &ReplicaSetId,
     snapshot: &Snapshot,
@@ -70,13 +70,9 @@ fn may_expire(
 ) -> bool {
     let of = |snapshot: &Snapshot| snapshot.image.as_ref().map(|image| (image.incarnation, image.at));
     let newer = |other: &Snapshot| of(other) >= of(snapshot);
-    let completed_ms = snapshot.completed_ms.unwrap_or_default();
-    // No world lasts a day. Unless its clocks were set forward, only snapshots that expire at once can have expired.
-    let until_ms = match time::was_skipped() {
-        true => time::true_ms().max(completed_ms + 60_000),
-        false => completed_ms + 60_000,
-    };
-    let has_expired = snapshot.expires_ms.is_some_and(|expires_ms| expires_ms < until_ms);
+    let has_expired = snapshot
+        .expires_ms
+        .is_some_and(|expires_ms| expires_ms <= time::latest_shown_ms());
     has_expired && !snapshot.keep && complete.iter().any(|((other, _), there)| other == set && newer(there))
 }
 

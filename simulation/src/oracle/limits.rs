@@ -2,6 +2,8 @@
 //!
 //! Bytes of request bodies in progress are not checked; the service's reader limits them.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use headwater_cluster::{RaftFigures, RestoreState, State};
 use headwater_model::limits;
@@ -64,22 +66,42 @@ pub fn figures(figures: RaftFigures) -> Result<(), LimitExceeded> {
     within("commands that wait", waiting, limits::CONTROL_MAILBOX_CAPACITY)
 }
 
-/// The most memory that the changes of an oplog slice take. The slice after an outage is much larger than a usual one.
-pub fn memory_of(slice: &Bytes) -> Option<usize> {
-    let frame = Frame::open(FrameKind::OplogSlice, slice.clone()).ok()?;
-    Some(frame.raw_len() + CHANGE_BYTES * frame.header::<OplogSliceHeader>().ok()?.count as usize)
-}
+/// The most memory that the changes of one oplog slice take, by the second of its last entry. The slice after an outage is much
+/// larger than a usual one.
+#[derive(Debug, Default)]
+pub struct Slices(BTreeMap<u32, usize>);
 
-/// Judges the memory of heads, according to the metrics of a daemon. The limit is twice their budget, plus the changes of one
-/// slice, which take `largest_slice` bytes at most.
-pub fn memory(metrics: &str, budget: usize, largest_slice: usize) -> Result<(), LimitExceeded> {
-    let memtables = metrics
-        .lines()
-        .filter(|line| line.starts_with("headwater_memtable_bytes{"));
-    let bytes = memtables.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
-    let most = bytes.fold(0.0, f64::max) as usize;
-    let slice = SLICE_BYTES.max(largest_slice);
-    within("bytes of changes in memory", most, 2 * budget + slice)
+impl Slices {
+    /// Records a slice that a head may apply.
+    pub fn add(&mut self, slice: &Bytes) -> Option<()> {
+        let frame = Frame::open(FrameKind::OplogSlice, slice.clone()).ok()?;
+        let header: OplogSliceHeader = frame.header().ok()?;
+        let largest = self.0.entry(header.last.ts.seconds()).or_default();
+        *largest = (frame.raw_len() + CHANGE_BYTES * header.count as usize).max(*largest);
+        Some(())
+    }
+
+    /// Judges the memory of heads, according to the metrics of a daemon. The limit is twice their budget, plus the changes of
+    /// the slice that the head has applied last. A large slice excuses nothing once the head has passed it.
+    pub fn memory(&self, metrics: &str, budget: usize) -> Result<(), LimitExceeded> {
+        let series = |name: &'static str| {
+            metrics.lines().filter_map(move |line| {
+                let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+                Some((labels, value.parse::<f64>().ok()?))
+            })
+        };
+        let applied: BTreeMap<&str, f64> = series("headwater_applied_timestamp_seconds{").collect();
+        series("headwater_memtable_bytes{").try_for_each(|(labels, bytes)| {
+            // The head reports its position after several slices, so it may have applied any later one.
+            let since = applied.get(labels).map_or(0, |seconds| *seconds as u32);
+            let slice = self
+                .0
+                .range(since..)
+                .map(|(_, bytes)| *bytes)
+                .fold(SLICE_BYTES, usize::max);
+            within("bytes of changes in memory", bytes as usize, 2 * budget + slice)
+        })
+    }
 }
 
 fn within(what: &'static str, count: usize, limit: usize) -> Result<(), LimitExceeded> {
@@ -97,11 +119,17 @@ mod tests {
     fn as_many_as_may_be_are_within_and_one_more_is_beyond() {
         assert_eq!(state(&State::default()), Ok(()));
         let most = 100_000 + SLICE_BYTES;
-        let metrics =
-            format!("# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{{replica_set=\"rs0\"}} {most}\n");
-        assert_eq!(memory(&metrics, 50_000, 0), Ok(()));
-        assert_eq!(memory(&metrics, 0, most), Ok(()));
-        assert_eq!(memory(&metrics, 49_999, 0).map_err(|beyond| beyond.count), Err(most));
+        let metrics = format!(
+            "# HELP headwater_memtable_bytes x\nheadwater_memtable_bytes{{replica_set=\"rs0\"}} {most}\n\
+             headwater_applied_timestamp_seconds{{replica_set=\"rs0\"}} 20\n"
+        );
+        let memory = |budget, large_slice_at| {
+            let slices = Slices(BTreeMap::from([(large_slice_at, most)]));
+            slices.memory(&metrics, budget).map_err(|beyond| beyond.count)
+        };
+        assert_eq!(memory(50_000, 19), Ok(()));
+        assert_eq!(memory(0, 20), Ok(()));
+        assert_eq!(memory(49_999, 19), Err(most));
         assert_eq!(within("nodes", 3, 3), Ok(()));
         assert!(within("nodes", 4, 3).is_err());
         let waiting = |waiting| {

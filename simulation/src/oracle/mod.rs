@@ -226,8 +226,7 @@ struct Inner {
     catalog: catalog::Catalog,
     checkpoints: checkpoint::Checkpoints,
     shown: shown::Shown,
-    /// See [`limits::memory_of`].
-    largest_slice: usize,
+    slices: limits::Slices,
     has_diverged: bool,
     violation: Option<Violation>,
 }
@@ -242,7 +241,7 @@ impl Oracle {
                 catalog: catalog::Catalog::default(),
                 checkpoints: checkpoint::Checkpoints::default(),
                 shown: shown::Shown::default(),
-                largest_slice: 0,
+                slices: limits::Slices::default(),
                 has_diverged: false,
                 violation: None,
             })),
@@ -301,8 +300,7 @@ impl Oracle {
 
     /// Records the size of an oplog slice. A head may apply it even if it is never acknowledged.
     pub fn oplog_slice_received(&self, frame: &Bytes) {
-        let largest = &mut self.inner.borrow_mut().largest_slice;
-        *largest = limits::memory_of(frame).unwrap_or(0).max(*largest);
+        self.inner.borrow_mut().slices.add(frame);
     }
 
     /// Judges the acknowledgement of an oplog slice before it is sent.
@@ -356,7 +354,7 @@ impl Oracle {
 
     /// Judges the metrics of a daemon whose heads have a memory budget of so many bytes.
     pub fn metrics(&self, metrics: &str, budget: usize) {
-        self.judge(|inner, _| limits::memory(metrics, budget, inner.largest_slice));
+        self.judge(|inner, _| inner.slices.memory(metrics, budget));
     }
 
     /// Whether a replica set has an ended incarnation.
