@@ -30,6 +30,7 @@ pub mod disk;
 pub mod divergence;
 pub mod drill;
 pub mod entropy;
+pub mod failover;
 pub mod http_client;
 pub mod http_server;
 pub mod locked_bucket;

@@ -1,11 +1,11 @@
-//! Runs seeds: `simulation --seed N [--trace]`, `simulation --seeds A..B`.
+//! Runs seeds: `simulation --seed N [--trace]`, `simulation --seeds A..B`, `simulation --fresh COUNT`.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::Range;
-use std::process::ExitCode;
-use std::sync::Mutex;
+use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
@@ -13,6 +13,16 @@ use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants::{self, Mutant};
 use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::Mode;
+
+/// The commit of the sources, which ends in `-dirty` if they were changed. A seed is the same run only at the same commit.
+static COMMIT: LazyLock<String> = LazyLock::new(|| {
+    let mut git = Command::new("git");
+    git.args(["describe", "--always", "--dirty", "--exclude=*"]);
+    match git.current_dir(env!("CARGO_MANIFEST_DIR")).output() {
+        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+        _ => "unknown".to_owned(),
+    }
+});
 
 /// Runs the product in simulated worlds.
 #[derive(Parser)]
@@ -24,6 +34,9 @@ struct Flags {
     /// The seeds from A up to B, without B
     #[arg(long, group = "which", value_name = "A..B", value_parser = range)]
     seeds: Option<Range<u64>>,
+    /// So many new seeds
+    #[arg(long, group = "which", conflicts_with_all = ["seed", "seeds"], value_name = "COUNT")]
+    fresh: Option<NonZeroU64>,
     /// New seeds for so many hours
     #[arg(long, group = "which")]
     hours: Option<f64>,
@@ -78,6 +91,9 @@ struct Flags {
     /// The actors of object locks, TLS, a second copy and alert channels panic
     #[arg(long, group = "story")]
     optional_actors: bool,
+    /// The owner and the streaming agent are lost, and others must continue within seconds
+    #[arg(long, group = "story")]
+    failover: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -115,8 +131,8 @@ fn arguments(flags: Flags) -> Arguments {
         #[expect(clippy::disallowed_methods, reason = "new seeds every night")]
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let from = now.unwrap_or_default().as_secs() * 1_000_000;
-        println!("from seed {from}");
-        from..u64::MAX
+        println!("from seed {from}, at commit {}", *COMMIT);
+        from..flags.fresh.map_or(u64::MAX, |count| from.saturating_add(count.get()))
     });
     let drills = [
         (flags.drill, Drill::Ransom),
@@ -130,6 +146,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.rare_moments, Drill::RareMoments),
         (flags.optional_actors, Drill::OptionalActors),
         (flags.uploads, Drill::Uploads),
+        (flags.failover, Drill::Failover),
     ];
     Arguments {
         from: seeds.start,
@@ -167,6 +184,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Uploads) => " --uploads",
         Some(Drill::RareMoments) => " --rare-moments",
         Some(Drill::OptionalActors) => " --optional-actors",
+        Some(Drill::Failover) => " --failover",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
@@ -199,7 +217,8 @@ fn report(outcome: &Outcome, options: &Options) -> ExitCode {
     match &outcome.violation {
         None => ExitCode::SUCCESS,
         Some(violation) => {
-            println!("seed {} FAILED: {violation}\n{}", outcome.seed, again(outcome, options));
+            let (seed, again) = (outcome.seed, again(outcome, options));
+            println!("seed {seed} FAILED at commit {}: {violation}\n{again}", *COMMIT);
             ExitCode::FAILURE
         }
     }
@@ -274,7 +293,7 @@ fn take(outcome: Outcome, arguments: &Arguments, sums: &Mutex<Sums>) {
         *sums.marks.entry(mark.clone()).or_default() += count;
     }
     if let Some(violation) = &outcome.violation {
-        println!("seed {} failed: {violation}", outcome.seed);
+        println!("seed {} failed at commit {}: {violation}", outcome.seed, *COMMIT);
         sums.failed.push(outcome);
     }
 }

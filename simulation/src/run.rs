@@ -20,7 +20,7 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, members, mutants_active,
+    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, failover, members, mutants_active,
     optional_actors, rare_moments, store_drill, time, trace, trash, user_actions,
 };
 
@@ -62,6 +62,8 @@ pub enum Drill {
     RareMoments,
     /// See [`optional_actors`].
     OptionalActors,
+    /// See [`failover`].
+    Failover,
 }
 
 /// The result of a run.
@@ -166,6 +168,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
+        Some(Drill::Failover) => failover::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -185,6 +188,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
+        Some(Drill::Failover) => failover::drill(&world).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

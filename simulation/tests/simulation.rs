@@ -25,13 +25,16 @@ const EVERY_CHANGE: std::ops::Range<u64> = 0..20;
 /// These and a few drills must reach every mark.
 const STANDARD: std::ops::Range<u64> = 0..200;
 
-/// Maps the items on all cores; the results have no order.
+/// Maps the items on all cores, at the lowest priority, so that tests with real servers can run meanwhile. The results have
+/// no order.
 fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let next = AtomicU64::new(0);
     let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
+                // On Linux, this holds for this thread and those that it starts.
+                rustix::process::nice(19).unwrap();
                 while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let result = work(item);
                     results.lock().unwrap().push(result);
@@ -223,6 +226,15 @@ fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
         ..SWARM
     };
     none_failed(&all(0..2, drill));
+}
+
+#[test]
+fn a_lost_owner_or_agent_is_followed_within_seconds() {
+    let drill = Options {
+        drill: Some(Drill::Failover),
+        ..SWARM
+    };
+    none_failed(&all(0..4, drill));
 }
 
 #[test]

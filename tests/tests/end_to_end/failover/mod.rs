@@ -1,7 +1,7 @@
 //! Three daemons as one cluster: killed, frozen, isolated, reduced to a minority, restarted, replaced. Nothing acknowledged
 //! may be lost, and a restore must equal the source.
-
-use std::time::Duration;
+//!
+//! How long a failover may take is tested in virtual time, by `simulation/src/failover.rs`.
 
 use anyhow::{Result, ensure};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec};
@@ -30,7 +30,7 @@ async fn quiet_source(env: &TestEnvironment) -> Result<ReplicaSet> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_owner_killed_another_goes_on_within_seconds() -> Result<()> {
+async fn the_owner_killed_another_goes_on() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = quiet_source(&env).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(3).rate(100)).await?;
@@ -44,7 +44,6 @@ async fn the_owner_killed_another_goes_on_within_seconds() -> Result<()> {
         trio.until_applied(ts).await?;
         let took = killed.elapsed();
         eprintln!("another head had caught up {:.1} s after the kill", took.as_secs_f64());
-        ensure!(took < Duration::from_secs(10), "it took {took:?}\n{}", trio.logs());
         ensure!(trio.owner().await? != owner);
         trio.start_daemon(owner).await?;
         trio.until_whole().await?;
@@ -167,7 +166,6 @@ async fn the_agent_that_streams_is_killed_then_frozen_and_the_other_goes_on() ->
             .await?;
         let took = began.elapsed();
         eprintln!("the other agent streams, {:.1} s after", took.as_secs_f64());
-        ensure!(took < Duration::from_secs(20), "it took {took:?}\n{}", trio.logs());
         ensure!(trio.streaming_agent().await? != agent);
         match kill {
             true => trio.start_agent(agent)?,
