@@ -3,7 +3,7 @@
 //!
 //! A fixture is a folder with all files of its daemons (`NAME.tar.zst`), and a description of its contents (`NAME.json`,
 //! [`Facts`]). `cargo xtask fixtures` creates them: it runs the scenarios in [`make`] with the `headwater` of the release and
-//! real mongods. The test `releases` opens them with the present program.
+//! real mongods. The tests of `releases` open them with the present program.
 
 pub mod answers;
 pub mod archive;
@@ -34,6 +34,9 @@ pub struct Facts {
     pub starts: Vec<Start>,
     /// What can be restored from it.
     pub known: Vec<Known>,
+    /// The same for deployments in the trash.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trashed: Vec<Known>,
     /// Commands with their output. Fields that change even between two runs of the release itself are left out.
     pub answers: BTreeMap<String, Value>,
 }
@@ -72,14 +75,15 @@ impl Fixture {
         }
     }
 
-    /// The fixtures of this name, one of each release.
+    /// The fixtures of this name, one of each release that has it.
     pub fn of_every_release(name: &str) -> impl Iterator<Item = Fixture> {
-        RELEASES.iter().map(move |release| Fixture::named(release.format, name))
+        Fixture::all().filter(move |fixture| fixture.name == name)
     }
 
     /// All fixtures of all releases.
     pub fn all() -> impl Iterator<Item = Fixture> {
-        make::NAMES.into_iter().flat_map(Fixture::of_every_release)
+        let of_format = |format| make::names(format).map(move |name| Fixture::named(format, name));
+        RELEASES.iter().map(|release| release.format).flat_map(of_format)
     }
 
     /// Reads its description.
@@ -96,6 +100,7 @@ impl Fixture {
 
     /// Replaces its files by those in a folder.
     pub fn pack(&self, folder: &Path) -> Result<()> {
+        std::fs::create_dir_all(self::folder(self.format))?;
         archive::pack(folder, &self.archive)
     }
 

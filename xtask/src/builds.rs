@@ -23,8 +23,8 @@ pub struct Release {
     pub mongodb: &'static str,
 }
 
-/// 0.1.0 and 0.2.0.
-pub const RELEASES: [Release; 2] = [
+/// 0.1.0, 0.2.0 and 0.3.0.
+pub const RELEASES: [Release; 3] = [
     Release {
         commit: "1ebb938c63ff3b3887251348d9d4bf8a193681a9",
         format: 1,
@@ -33,6 +33,11 @@ pub const RELEASES: [Release; 2] = [
     Release {
         commit: "69b28caf03a67f35798638bc968a1accef7589a7",
         format: 2,
+        mongodb: "8.0",
+    },
+    Release {
+        commit: "0aeb9d7f7c40cfd3cbdddc79fe4c365da5fcdf41",
+        format: 3,
         mongodb: "8.0",
     },
 ];
@@ -106,6 +111,8 @@ fn build(sources: &Path, target: &Path) -> Result<()> {
         .args(["build", "--locked", "--package", "headwater", "--bin", "headwater"])
         .arg("--target-dir")
         .arg(target)
+        // The gate's lints are for today's code.
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .current_dir(sources);
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_set_by_cargo) {

@@ -77,6 +77,35 @@ async fn a_sharded_deployment_opens() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_filter_a_second_copy_and_the_trash_open() -> Result<()> {
+    for fixture in Fixture::of_every_release("protection") {
+        let (env, facts, mut site) = unpacked(&fixture).await?;
+        let copy = format!("file:{}", env.path().join("copy").display());
+        open::comes_back_with(site.commands(), &facts.known, env.path(), &["--store", &copy]).await?;
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        let commands = site.commands();
+        let trash = commands.json(&["trash", "list"]).await?;
+        let entries = trash["entries"].as_array().context("no entries")?;
+        ensure!(entries.len() == 2 && facts.trashed.len() == 1, "{trash}");
+        for entry in entries {
+            commands.json(&["trash", "restore", &entry["id"].to_string()]).await?;
+        }
+        open::comes_back(commands, &facts.trashed, env.path()).await?;
+
+        // The daemon continues the copy: it writes a catalog there that has the deployment from the trash.
+        let is_copied = |status: &serde_json::Value| {
+            let mut sets = status["copies"][0]["replica_sets"].as_array()?.iter();
+            sets.any(|set| set["name"] == "removed/rs0" && !set["restorable_to"].is_null())
+                .then_some(())
+        };
+        commands.until("the copy to continue", &["status"], is_copied).await?;
+        open::comes_back_with(commands, &facts.known, env.path(), &["--store", &copy]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_three_opens_also_when_one_must_listen_elsewhere() -> Result<()> {
     for fixture in Fixture::of_every_release("three") {
         let (_env, facts, mut site) = unpacked(&fixture).await?;

@@ -8,8 +8,8 @@ use headwater_host::real::SledKv;
 use headwater_host::{Host, Kv};
 use headwater_tests::fixtures::Fixture;
 
-/// The release that wrote the fixtures.
-const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+/// The releases that wrote the fixtures.
+const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// A row of the page, which describes something with a name.
 #[derive(Clone, Debug)]
@@ -109,7 +109,7 @@ fn placed(path: &str) -> Option<(&'static str, &str)> {
     let (top, rest) = path.split_once('/')?;
     match (top, rest.strip_prefix("store/")) {
         (_, _) if path.contains("/.tmp/") => None,
-        ("store" | "oplog" | "sync", _) => Some((OBJECTS, rest)),
+        ("store" | "oplog" | "sync" | "copy", _) => Some((OBJECTS, rest)),
         (".local", _) => Some((ELSEWHERE, path)),
         (_, Some(object)) if top.starts_with("node") => Some((OBJECTS, object)),
         _ if top.starts_with("node") => Some((FILES, rest)),
