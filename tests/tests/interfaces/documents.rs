@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::NodeActors;
 use headwater_protocol::admin::{
@@ -12,8 +12,9 @@ use headwater_protocol::admin::{
     SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{
-    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentFault, OpenReply, OpenRequest, OplogAck, OrdersReply,
-    OrdersRequest, PollReply, PollRequest, Refusal, SourceTried, StreamFault, SyncEnd,
+    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentFault, LookOrder, Looked, OpenReply, OpenRequest,
+    OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, Refusal, SourceTried,
+    StreamFault, SyncEnd,
 };
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
@@ -28,6 +29,8 @@ use headwater_protocol::past::{
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleView, SnapshotChange,
 };
+use headwater_protocol::trash::{TrashEntryView, TrashPurge, TrashRestore, TrashView};
+use headwater_protocol::undo::{UndoConflict, UndoRequest, UndoView};
 use headwater_tests::released::List;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -186,6 +189,7 @@ pub fn all() -> Result<Vec<Document>> {
         read::<ReplicaSetStatus>("ReplicaSet")?,
         read::<NodeView>("Node")?,
         read::<RestorePlanView>("RestorePlan")?,
+        read::<TrashEntryView>("TrashEntry")?,
     ];
     let answers = vec![
         read::<Status>("Status")?,
@@ -221,6 +225,13 @@ pub fn all() -> Result<Vec<Document>> {
         read::<NodeReport>("NodeReport")?,
         answer("SourceChanged", &changed_sources()?),
         answer("PastLine", &past_lines()?),
+        read::<TrashView>("Trash")?,
+        answer(
+            "PollReplies",
+            &[again::<PollReplies>(
+                json!({ "replies": ([poll_replies()?, vec![Value::Null]].concat()) }),
+            )?],
+        ),
     ];
     let order = joined::<RestoreOrder>(values::<RestoreRequest>()?, json!({ "token": 7 }))?;
     let requests = vec![
@@ -249,8 +260,21 @@ pub fn all() -> Result<Vec<Document>> {
         sent::<VersionsRequest>("VersionsRequest")?,
         sent::<DiffRequest>("DiffRequest")?,
         sent::<RewindRequest>("RewindRequest")?,
+        sent::<UndoRequest>("UndoRequest")?,
+        request::<NamespaceFilter>("NamespaceFilter", &[filter()?], &[])?,
+        sent::<TrashRestore>("TrashRestore")?,
+        sent::<TrashPurge>("TrashPurge")?,
+        request::<PollBatch>(
+            "PollBatch",
+            &[again::<PollBatch>(json!({ "polls": [["a/b", poll_requests()?[0]]] }))?],
+            &[],
+        )?,
     ];
     Ok([parts, answers, requests].concat())
+}
+
+fn filter() -> Result<Value> {
+    again::<NamespaceFilter>(json!({ "include": ["a.*"], "exclude": ["a.b"] }))
 }
 
 fn changed_sources() -> Result<Vec<Value>> {
@@ -296,6 +320,8 @@ fn past_lines() -> Result<Vec<Value>> {
         ("difference", values::<DocumentDiff>()?),
         ("collection", values::<CollectionDiff>()?),
         ("rewind", values::<RewindView>()?),
+        ("undo", values::<UndoView>()?),
+        ("conflict", values::<UndoConflict>()?),
         ("error", values::<Refusal>()?),
     ] {
         for form in forms {
@@ -347,6 +373,8 @@ fn orders_requests() -> Result<Vec<Value>> {
     let mut trials = Vec::from(faults().map(|fault| tried(None, Some(fault))));
     trials.push(tried(Some("a"), None));
     whole["tried"] = serde_json::to_value(trials)?;
+    whole["wait_ms"] = json!(7);
+    whole["known"] = json!(7);
     Ok(vec![again::<OrdersRequest>(whole)?, without])
 }
 
@@ -381,6 +409,10 @@ fn poll_requests() -> Result<Vec<Value>> {
         whole["source_newest"] = whole["source_last"].clone();
         whole["clock_ms"] = json!(7);
         whole["source_ahead_ms"] = json!(7);
+        whole["looked"] = values::<Looked>()?.swap_remove(0);
+        whole["members"] = json!(["a"]);
+        whole["only_secondary"] = json!("a");
+        whole["filter"] = filter()?;
         whole["compared"] = json!({ "number": 7, "outcome": compared });
         whole["scan"] = values::<headwater_protocol::agent::ScanProgress>()?.swap_remove(0);
         whole["noted"] = values::<headwater_protocol::agent::NoopEntry>()?.swap_remove(0);
@@ -403,6 +435,7 @@ fn poll_replies() -> Result<Vec<Value>> {
         let mut whole = bare.clone();
         whole["fetch"] = json!([values::<headwater_protocol::agent::FetchRequest>()?.swap_remove(0)]);
         whole["note"] = values::<headwater_protocol::agent::NoopOrder>()?.swap_remove(0);
+        whole["look"] = values::<LookOrder>()?.swap_remove(0);
         whole["balancer"] = json!({ "step": 7, "wish": command });
         found.push(again::<PollReply>(whole)?);
     }

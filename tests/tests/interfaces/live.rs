@@ -47,9 +47,8 @@ pub struct Live {
 }
 
 impl Live {
-    /// Starts all processes, and waits until the initial sync is complete.
-    pub async fn start() -> Result<Live> {
-        let env = TestEnvironment::new().await?;
+    /// Starts the servers and the daemon, whose settings `configure` may change.
+    pub async fn start(env: TestEnvironment, configure: impl FnOnce(Headwater) -> Headwater) -> Result<Live> {
         let source = ReplicaSetSpec::single().not_replayable();
         let (source, target) = tokio::try_join!(env.replica_set(source), env.mongod(MongodSpec::default()))?;
         fill(&source).await?;
@@ -57,7 +56,7 @@ impl Live {
         let unused = TcpSocket::new_v4()?;
         unused.bind("127.0.0.1:0".parse()?)?;
 
-        let headwater = env.headwater()?.with_snapshot_interval("");
+        let headwater = configure(env.headwater()?.with_snapshot_interval(""));
         let made = headwater.run(["key", "new", "first"]).await?;
         ensure!(made.stdout.starts_with("first "), "{made:?}");
         let (keys, settings) = (env.path().join("master.keys"), env.path().join("headwater.yaml"));
@@ -113,6 +112,12 @@ impl Live {
     /// Runs a command line whose arguments have no spaces, and which must end with this exit code.
     pub async fn says(&self, code: i32, line: &str) -> Result<Ended> {
         self.ends(code, &line.split_whitespace().collect::<Vec<_>>()).await
+    }
+
+    /// Like [`Live::shows`], for arguments without spaces.
+    pub async fn prints(&self, command: &str, arguments: &str, document: &str) -> Result<Value> {
+        self.shows(command, &Vec::from_iter(arguments.split_whitespace()), document)
+            .await
     }
 
     /// Like [`Live::ends`], with environment variables.

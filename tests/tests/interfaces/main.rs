@@ -9,25 +9,29 @@ mod agents;
 mod alone;
 mod asking;
 mod backups;
+mod data_directories;
 mod documents;
 mod environment;
+mod filters;
 mod live;
 mod made;
 mod metrics;
 mod operating;
 mod past;
 mod people;
+mod protection;
 mod restoring;
 mod routes;
 mod settings;
 mod shells;
+mod undoing;
 mod variables;
 mod verifications;
 
 use std::future::Future;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::{TestEnvironment, released};
+use headwater_tests::{S3, TestEnvironment, released};
 use tokio::time::Instant;
 
 use alone::Place;
@@ -139,7 +143,7 @@ async fn the_past_is_read(live: &Live) -> Result<()> {
 /// Uses every interface of one daemon, whose answers must have everything that each release promised.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
-    let mut live = Live::start().await?;
+    let mut live = Live::start(TestEnvironment::new().await?, |headwater| headwater).await?;
     step("deployments", backups::deployments(&live)).await?;
     live.headwater.start_agent().await?;
     step("services", people::services(&live)).await?;
@@ -209,4 +213,40 @@ async fn a_daemon_does_what_it_did_in_every_release() -> Result<()> {
     live.printed(|printed| documents::describe("headwater cluster recover", &recovered, printed));
     let printed = live.printed(|printed| printed.clone());
     released::require("output", "What commands print with --output json", &printed)
+}
+
+/// The same for a daemon with a locked bucket, a trash and a second copy, in which deletions behave differently.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let bucket = S3::start_versioned().await?;
+    bucket.set_default_retention(Some(("GOVERNANCE", 1))).await?;
+    let (store, copy) = (bucket.uri("prod"), env.new_folder("copy")?);
+    let mut live = Live::start(env, |headwater| protection::configure(headwater, &store, &copy)).await?;
+    live.headwater.start_agent().await?;
+    step("applied", filters::applied(&live)).await?;
+    step("until_complete", live.until_complete()).await?;
+    step("actors", operating::actors(&live)).await?;
+    step("filtered", filters::filtered(&live)).await?;
+    let mistakes = undoing::make_mistakes(&live).await?;
+    step("selections", undoing::selections(&live, &mistakes)).await?;
+    step("options_by_http", undoing::options_by_http(&live, &mistakes)).await?;
+    step("undone", undoing::undone(&live, &mistakes)).await?;
+    step("written", data_directories::written(&live)).await?;
+    step("settings_by_http", restoring::settings_by_http(&live)).await?;
+    step("without_a_daemon", protection::without_a_daemon(&live, &store)).await?;
+    step("earlier_states", protection::earlier_states(&live, &store)).await?;
+    let metrics = step("copies_and_locks", protection::copies_and_locks(&live)).await?;
+    released::require(
+        "bucket-metrics",
+        "Further metrics of a daemon with a locked bucket and a second copy",
+        &metrics,
+    )?;
+    step("trash", protection::trash(&live)).await?;
+    let printed = live.printed(|printed| printed.clone());
+    released::require(
+        "bucket-output",
+        "What further commands print with --output json",
+        &printed,
+    )
 }

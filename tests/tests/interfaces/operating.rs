@@ -316,3 +316,21 @@ pub async fn limits_of_agents(live: &Live) -> Result<()> {
     }
     Ok(())
 }
+
+/// `cluster actors`, and its route.
+pub async fn actors(live: &Live) -> Result<()> {
+    let has_groom = |nodes: &Value| nodes[0]["actors"].to_string().contains("\"groom\"");
+    for arguments in ["", "shop"] {
+        let nodes = live.prints("cluster actors", arguments, "list of NodeActors").await?;
+        ensure!(has_groom(&nodes), "{nodes}");
+    }
+    live.says(4, "cluster actors nowhere").await?;
+    let route = "GET /api/v1/cluster/actors?deployment=";
+    let nodes = live.answer(&format!("{route}shop"), None).await?;
+    live.require(route, "list of NodeActors", &nodes)?;
+    ensure!(
+        has_groom(&nodes) && live.answer(&format!("{route}nowhere"), None).await.is_err(),
+        "{nodes}"
+    );
+    Ok(())
+}

@@ -49,13 +49,13 @@ pub async fn write_history(live: &Live) -> Result<History> {
 }
 
 /// One field of every item of a list.
-fn each(list: &Value, field: &str) -> Value {
+pub fn each(list: &Value, field: &str) -> Value {
     let items = list.as_array().into_iter().flatten();
     items.map(|item| item[field].clone()).collect()
 }
 
 /// Runs a command and lists the fields of its output, without those of the user's own documents.
-async fn read(live: &Live, command: &str, arguments: &str) -> Result<Value> {
+pub async fn read(live: &Live, command: &str, arguments: &str) -> Result<Value> {
     let line = format!("{command} {arguments}");
     let value = live.headwater.json(&line.split(' ').collect::<Vec<_>>()).await?;
     let mut listed = value.clone();
@@ -262,7 +262,7 @@ pub async fn rewound(live: &Live, history: &History) -> Result<()> {
 
 /// An answer about the past.
 #[derive(Debug)]
-struct Answer {
+pub struct Answer {
     lines: Vec<Value>,
     /// The BSON documents between the lines.
     documents: Vec<Document>,
@@ -270,13 +270,13 @@ struct Answer {
 
 impl Answer {
     /// The values of all lines of one kind.
-    fn all(&self, kind: &str) -> Value {
+    pub fn all(&self, kind: &str) -> Value {
         self.lines.iter().filter_map(|line| line.get(kind).cloned()).collect()
     }
 }
 
 /// Sends a request, whose answer must be complete and have the lines that each release promised.
-async fn answer(live: &Live, route: &str, body: &Value) -> Result<Answer> {
+pub async fn answer(live: &Live, route: &str, body: &Value) -> Result<Answer> {
     let route = format!("POST /api/v1/deployments/shop/{route}");
     let admin = live.headwater.node_folder().join("admin.key");
     let (status, bytes) = live.ask(&route, Some(&admin), Some(body)).await?;
@@ -320,7 +320,7 @@ fn without_chunks(mut chunks: &[u8]) -> Result<Vec<u8>> {
 }
 
 /// A position such as `1797607503,11` as requests have it.
-fn position(text: &str) -> Result<Value> {
+pub fn position(text: &str) -> Result<Value> {
     let (t, i) = text.split_once(',').context("no position")?;
     Ok(json!({ "position": { "t": t.parse::<u32>()?, "i": i.parse::<u32>()? } }))
 }
@@ -385,7 +385,7 @@ pub async fn lines_by_http(live: &Live, history: &History) -> Result<()> {
 }
 
 /// Checks that a route reads the `options` of its request.
-async fn require_options(live: &Live, route: &str, request: &Value) -> Result<()> {
+pub async fn require_options(live: &Live, route: &str, request: &Value) -> Result<()> {
     for (options, text) in [
         (json!({ "max_seconds": 0 }), "--max-time must be"),
         (json!({ "replica_set": "none" }), "none"),

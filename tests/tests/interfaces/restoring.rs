@@ -298,3 +298,22 @@ pub async fn options_by_http(live: &Live) -> Result<()> {
     );
     Ok(())
 }
+
+/// The settings of the server are part of a restore only on request.
+pub async fn settings_by_http(live: &Live) -> Result<()> {
+    let concern = doc! { "setDefaultRWConcern": 1, "defaultWriteConcern": { "w": "majority", "wtimeout": 60_000 } };
+    live.source.client().database("admin").run_command(concern).await?;
+    live.until_stored("with settings").await?;
+    for with_settings in [false, true] {
+        let request = json!({ "at": "latest", "to": "archive", "with_settings": with_settings });
+        let restores = "POST /api/v1/deployments/shop/restores";
+        let plan = live.answer(&format!("{restores}/plan"), Some(&request)).await?;
+        let started = live.answer(restores, Some(&request)).await?;
+        live.says(0, &format!("restores cancel {}", started["id"])).await?;
+        for plan in [&plan, &started["plan"]] {
+            let has_settings = plan["namespaces"].to_string().contains("config.settings");
+            ensure!(has_settings == with_settings, "{request}: {plan}");
+        }
+    }
+    Ok(())
+}

@@ -113,7 +113,7 @@ pub fn within(released: &List) -> Result<List> {
 
 /// Each setting sets the value that a daemon works with, in its unit.
 pub fn values_are_read() -> Result<()> {
-    let text = "alerts:\n  lossShare: 20%\n  lossWithin: 3m\n  oplogLag: 7m\nencryption:\n  byDefault: \"on\"\n  \
+    let text = "store:\n  oplogInterval: 2s\nalerts:\n  freeSpace: 3%\n  lossShare: 20%\n  lossWithin: 3m\n  oplogLag: 7m\nencryption:\n  byDefault: \"on\"\n  \
                 masterKeyFile: keys\nchecks:\n  fullScanInterval: 3d\n  restoreTestInterval: 2h\n  sourceInterval: 5h\n";
     let settings = Settings::resolve(&Sources {
         flags: Vec::new(),
@@ -129,6 +129,7 @@ pub fn values_are_read() -> Result<()> {
         settings.comparison_interval_seconds,
     ];
     ensure!(values == [20, 180, 420, 3, 7200, 18_000], "{values:?}");
+    ensure!((settings.oplog_interval_ms, settings.alert_free_space_percent) == (Some(2000), 3));
     ensure!(settings.encrypt, "encryption.byDefault does nothing");
     Ok(())
 }

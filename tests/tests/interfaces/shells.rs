@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::Headwater;
+use headwater_tests::{Headwater, TestEnvironment};
 
 use crate::live::Live;
 
@@ -18,7 +18,7 @@ pub async fn bash_completes(live: &Live) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs zsh and fish"]
 async fn zsh_and_fish_complete() -> Result<()> {
-    let live = Live::start().await?;
+    let live = Live::start(TestEnvironment::new().await?, |headwater| headwater).await?;
     crate::backups::deployments(&live).await?;
     let script = "source <(headwater completions zsh); print $_comps[headwater]";
     prints(&live, "zsh", script, "_clap_dynamic_completer_headwater").await?;

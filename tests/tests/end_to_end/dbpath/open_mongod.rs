@@ -63,7 +63,7 @@ async fn a_genuine_server_answers_a_reader_and_disappears() -> Result<()> {
     .await?;
 
     let line = format!(
-        "open default --listen 127.0.0.1:0 --ns shop.capped --idle-timeout 1s --mongod {}",
+        "open default --listen 127.0.0.1:0 --ns shop.capped --ns-include shop.few --idle-timeout 1s --mongod {}",
         xtask::mongod::install(release)?.display()
     );
     let (mut command, temporary) = (case.headwater.command(line.split(' ')), tempfile::tempdir()?);

@@ -261,6 +261,7 @@ async fn cluster_comes_back(release: &str, second: &str) -> Result<()> {
     for (number, set) in sets.iter().enumerate() {
         let (together, apart) = (format!("{root}/{set}"), format!("{root}/{set}-apart"));
         let line = text(&done, &format!("/repeat/{number}"))?.replace(&root, &apart);
+        ensure!(line.contains(&format!("--only-member {set}")), "{line}");
         says(&Headwater::end(pasted(&headwater, release, &line)?).await?, 0, &[])?;
         ensure!(
             std::process::Command::new("diff")
