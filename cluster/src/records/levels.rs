@@ -5,6 +5,7 @@
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | format 2 of the control state: new fields and commands |
 //! | 3 | 0.3.0 | damage by range of documents, restores that skip it, the state `store_unreachable`, the trash |
+//! | 4 | 0.4.0 | |
 //!
 //! While daemons are upgraded one after the other, a daemon of any of these versions may lead the cluster or take over
 //! a replica set at any moment. So no daemon writes anything new before the leader has raised the cluster's level,
@@ -27,8 +28,10 @@ impl Level {
     pub const SECOND: Level = Level(2);
     /// The level of release 0.3.0.
     pub const THIRD: Level = Level(3);
+    /// The level of release 0.4.0.
+    pub const FOURTH: Level = Level(4);
     /// The level of this program. A feature names its own level instead, since this one rises with every release.
-    pub const OWN: Level = Level::THIRD;
+    pub const OWN: Level = Level::FOURTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST
@@ -40,6 +43,7 @@ impl Level {
             1 => Some(Version([0, 1, 0])),
             2 => Some(Version([0, 2, 0])),
             3 => Some(Version([0, 3, 0])),
+            4 => Some(Version([0, 4, 0])),
             _ => None,
         }
     }

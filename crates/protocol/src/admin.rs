@@ -440,7 +440,7 @@ pub struct ClusterView {
     pub leader: Option<u64>,
     /// All nodes.
     pub nodes: Vec<NodeView>,
-    /// The feature level that the cluster uses: 1 is that of release 0.1.0, 2 that of 0.2.0, 3 that of 0.3.0.
+    /// The feature level that the cluster uses: 1 is that of release 0.1.0, 2 that of 0.2.0, and so on.
     #[serde(default = "first_level")]
     pub level: u32,
     /// An upgrade that is not complete; `null` if there is none.
