@@ -152,6 +152,17 @@ impl Control {
         }
     }
 
+    /// Offers a command to each other voter, until one of them leads. This is for a member that the leader cannot reach, and
+    /// that therefore never learns who leads. The command must be harmless to repeat, since the outcome is not reported.
+    pub async fn offer_to_voters(&self, command: &Command) {
+        for voter in self.voters().into_iter().filter(|voter| *voter != self.node) {
+            if let Ok(Ok(SubmitAnswer::Done(..))) = timeout(FORWARD_ANSWER, self.members.forward(voter, command)).await
+            {
+                return;
+            }
+        }
+    }
+
     async fn applied(&self, index: u64) {
         let mut metrics = self.metrics.clone();
         // An error means that this member has ended.

@@ -148,12 +148,19 @@ impl Member {
     pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
         let state = self.ctx.control.state();
         let known = state.nodes.get(&self.ctx.node).map(|known| known.address.clone());
+        let address = self.ctx.tuning.address.clone().or(known.clone()).unwrap_or_default();
+        let has_moved = known.is_some_and(|known| known != address);
         let start = Command::StartNode {
             node: self.ctx.node,
             start: self.start,
-            address: self.ctx.tuning.address.clone().or(known).unwrap_or_default(),
+            address,
         };
-        match submit(&self.ctx.control, start).await? {
+        let answer = submit(&self.ctx.control, start.clone()).await;
+        if answer.is_err() && has_moved {
+            // A leader that was elected since the move calls the old address. Once it has the new one, the next attempt finds it.
+            self.ctx.control.offer_to_voters(&start).await;
+        }
+        match answer? {
             Response::Started { floor } => {
                 if self.floor.set(floor).is_ok() {
                     self.supervisor.hint(ControlChanged);
