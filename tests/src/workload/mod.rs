@@ -155,12 +155,18 @@ impl Workload {
         self.shared.report.lock().clone()
     }
 
-    /// Waits until so many operations have succeeded.
+    /// Waits until so many operations have succeeded. It fails if the workload stalls, not if the machine is slow.
     pub async fn reach(&self, operations: u64) -> Result<()> {
-        crate::until(&format!("{operations} operations of the workload"), || async {
-            Ok((self.report().total() >= operations).then_some(()))
-        })
-        .await
+        /// So many operations take seconds on the slowest machine.
+        const STEP: u64 = 500;
+        while self.report().total() < operations {
+            let next = operations.min(self.report().total() + STEP);
+            crate::until(&format!("{next} operations of the workload"), || async {
+                Ok((self.report().total() >= next).then_some(()))
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Lets every writer finish its operation. Afterwards no transaction is open and nothing is written. Fails if a
