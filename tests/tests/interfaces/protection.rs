@@ -85,7 +85,15 @@ pub async fn without_a_daemon(live: &Live, store: &str) -> Result<()> {
 /// `store history` and `store copy`.
 pub async fn earlier_states(live: &Live, store: &str) -> Result<()> {
     let [by_flags, by_file] = store_options(live, store)?;
-    let all = live.prints("store history", &by_flags, "").await?;
+    // The store removes a catalog only once it has enough newer ones, and how many it has by now depends on timing.
+    let all = until("a catalog to be removed", || async {
+        let all = live.prints("store history", &by_flags, "").await?;
+        if all.as_array().into_iter().flatten().any(|one| one["removed"].is_string()) {
+            return Ok(Some(all));
+        }
+        live.says(0, "snapshot take shop --wait").await.map(|_| None)
+    })
+    .await?;
     let newest = elsewhere(live, &format!("store history --limit 1 {by_file}")).await?;
     ensure!(
         all[1].is_object() && newest[0]["snapshots"].as_u64() > Some(0) && newest[1].is_null(),
