@@ -13,7 +13,7 @@ use crate::source::{Connect, Source, privileges};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
-/// The limit for a trial. The driver needs 10 s to report that no server answers, and tries twice if the string names one host.
+/// The limit for a trial. The driver needs 10 s to report that no server answers, for a cluster and again for its members.
 const WITHIN: Duration = Duration::from_secs(24);
 /// How long a member may lag behind the last stored entry before that entry counts as lost.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(8);

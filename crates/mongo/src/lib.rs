@@ -13,6 +13,7 @@ mod options;
 mod password;
 mod pieces;
 mod reading;
+pub mod route;
 pub mod shard_identity;
 mod topology;
 
@@ -106,8 +107,8 @@ impl ConnectionString {
     }
 }
 
-/// Creates the driver's client; nothing is sent yet. An error says which file in the connection string cannot be used,
-/// and how to correct it.
+/// Creates the driver's client, which follows any name that a server announces: only [`route::connect`] may use it for a
+/// user's string. An error says which file in the connection string cannot be used, and how to correct it.
 pub fn client(options: ClientOptions) -> Result<Client, String> {
     let (ca_file, key_file) = match &options.tls {
         Some(Tls::Enabled(tls)) => (tls.ca_file_path.clone(), tls.cert_key_file_path.clone()),

@@ -88,7 +88,12 @@ pub async fn earlier_states(live: &Live, store: &str) -> Result<()> {
     // The store removes a catalog only once it has enough newer ones, and how many it has by now depends on timing.
     let all = until("a catalog to be removed", || async {
         let all = live.prints("store history", &by_flags, "").await?;
-        if all.as_array().into_iter().flatten().any(|one| one["removed"].is_string()) {
+        if all
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|one| one["removed"].is_string())
+        {
             return Ok(Some(all));
         }
         live.says(0, "snapshot take shop --wait").await.map(|_| None)

@@ -24,14 +24,14 @@ pub enum Target {
 /// Connects to deployments.
 #[async_trait]
 pub trait Connect: Send + Sync {
-    /// Parses a connection string; connections are made when first needed.
+    /// Connects to what a connection string names.
     async fn connect(&self, uri: &str) -> Result<Arc<dyn Servers>, SourceError>;
 }
 
 /// The servers of one deployment. The caller limits the time of each call.
 #[async_trait]
 pub trait Servers: Send + Sync {
-    /// Whether the connection string asks for one server only.
+    /// Whether only one server is read: the connection string asks for that, or the other members cannot be reached.
     fn is_direct(&self) -> bool;
 
     /// Runs a command whose reply is small.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bson::{Document, RawDocumentBuf};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
+use headwater_mongo::route::{self, ConnectError, Connection};
 use headwater_mongo::{ConnectionString, Reading};
 use mongodb::Client;
-use mongodb::error::ErrorKind;
-use mongodb::options::{ClientOptions, ReadPreference, RunCommandOptions, RunCursorCommandOptions, SelectionCriteria};
+use mongodb::options::{ReadPreference, RunCommandOptions, RunCursorCommandOptions, SelectionCriteria};
 use mongodb::raw_batch_cursor::RawBatchCursor;
 use tokio::sync::OnceCell;
 
@@ -45,31 +45,6 @@ struct Cursor {
     redactor: Arc<Redactor>,
 }
 
-/// Whether the connection string names one server, but neither the replica set nor the kind of connection.
-fn is_alone(options: &ClientOptions) -> bool {
-    options.hosts.len() == 1 && options.repl_set_name.is_none() && options.direct_connection.is_none()
-}
-
-/// Whether the members can be reached by the addresses in the set's configuration. Often only the members know these,
-/// as in containers. Then only the server in the connection string is used, as `mongodump` does.
-async fn is_found(client: &Client) -> bool {
-    let admin = client.database("admin");
-    // Any member will do, because a set may have no primary for a while.
-    let anyone = RunCommandOptions::builder()
-        .selection_criteria(criteria(&Target::Secondary, &Reading::default()))
-        .build();
-    match admin.run_command(bson::doc! { "ping": 1 }).with_options(anyone).await {
-        Err(error) if matches!(*error.kind, ErrorKind::ServerSelection { .. }) => {
-            tracing::info!(
-                "the members cannot be reached under their own names: reading only from the server in the connection \
-                 string"
-            );
-            false
-        }
-        _ => true,
-    }
-}
-
 #[async_trait]
 impl Connect for Driver {
     async fn connect(&self, uri: &str) -> Result<Arc<dyn Servers>, SourceError> {
@@ -79,24 +54,21 @@ impl Connect for Driver {
         for remark in parsed.remarks() {
             tracing::info!("the source's connection string: {remark}");
         }
-        let client_of = |options: &ClientOptions| {
-            headwater_mongo::client(options.clone()).map_err(|message| SourceError::Uri(redactor.clean(&message)))
-        };
         let mut options = parsed.options().await.map_err(redacted)?;
         options.app_name = Some("headwater-agent".to_owned());
         options.server_selection_timeout = Some(SELECT_WITHIN);
         options.connect_timeout = Some(CONNECT_WITHIN);
         options.max_pool_size = Some(CONNECTIONS);
         options.max_idle_time.get_or_insert(IDLE_FOR);
-        let client = client_of(&options)?;
-        let client = match !parsed.is_srv() && is_alone(&options) && !is_found(&client).await {
-            true => {
-                options.direct_connection = Some(true);
-                client_of(&options)?
-            }
-            false => client,
-        };
-        let direct = options.direct_connection == Some(true);
+        let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
+        let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
+            ConnectError::Unusable(message) => SourceError::Uri(redactor.clean(&message)),
+            ConnectError::Unreachable(error) => redacted(error),
+        })?;
+        if let Some(pinned) = &pinned {
+            tracing::info!("reading only from the server in the connection string: {pinned}");
+        }
+        let direct = pinned.is_some() || options.direct_connection == Some(true);
         Ok(Arc::new(Deployment {
             client,
             direct,
@@ -204,17 +176,5 @@ mod tests {
         assert!(is_same("::1:27017", "[::1]:27017"));
         assert!(is_same("DB1:27017", "db1:27017"));
         assert!(!is_same("db1:27017", "db1:27018"));
-    }
-
-    #[tokio::test]
-    async fn only_one_server_without_a_set_name_may_mean_just_that_server() {
-        for (uri, alone) in [
-            ("mongodb://h", true),
-            ("mongodb://h,i", false),
-            ("mongodb://h/?replicaSet=rs0", false),
-            ("mongodb://h/?directConnection=false", false),
-        ] {
-            assert_eq!(is_alone(&ClientOptions::parse(uri).await.unwrap()), alone, "{uri}");
-        }
     }
 }

@@ -38,7 +38,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Parses the connection string; connections are made when first needed. `timeout` limits each command.
+    /// Connects to what the connection string names. `timeout` limits each command.
     pub async fn connect(connect: &dyn Connect, uri: &str, timeout: Duration) -> Result<Source, SourceError> {
         let servers = connect.connect(uri).await?;
         Ok(Source { servers, timeout })

@@ -1,13 +1,57 @@
-//! Reads the connection string of a target.
+//! Reads the connection string of a target, and connects to what it names.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures::FutureExt;
 use headwater_host::shares::Shares;
 use headwater_model::limits::{CERTIFICATE_READ_SECONDS, CERTIFICATE_READS_MAX, CERTIFICATE_READS_PER_DEPLOYMENT};
+use headwater_mongo::route::{self, ConnectError, Connection};
 use headwater_mongo::{ConnectionString, message};
 use mongodb::Client;
+use mongodb::error::Error;
 use mongodb::options::{ClientOptions, Tls};
+use tokio::sync::OnceCell;
+
+/// The connection to a target. It is made at its first use, since a restore waits for a target that is still starting.
+#[derive(Debug)]
+pub(super) struct LazyConnection {
+    deployment: String,
+    options: ClientOptions,
+    connection: OnceCell<Connection>,
+}
+
+impl LazyConnection {
+    /// Fails if the certificate files cannot be used.
+    pub async fn new(deployment: &str, options: ClientOptions) -> Result<LazyConnection, String> {
+        if matches!(options.tls, Some(Tls::Enabled(_))) {
+            client(deployment, options.clone()).await?;
+        }
+        Ok(LazyConnection {
+            deployment: deployment.to_owned(),
+            options,
+            connection: OnceCell::new(),
+        })
+    }
+
+    pub async fn get(&self) -> Result<&Connection, Error> {
+        let connect = || async {
+            let create = |options| client(&self.deployment, options).boxed();
+            route::connect(&self.options, &create)
+                .await
+                .map_err(|error| match error {
+                    ConnectError::Unusable(message) => Error::custom(message),
+                    ConnectError::Unreachable(error) => error,
+                })
+        };
+        self.connection.get_or_try_init(|| connect().boxed()).await
+    }
+
+    /// Whether the connection string asks for one server only.
+    pub fn is_direct(&self) -> bool {
+        self.options.direct_connection == Some(true)
+    }
+}
 
 /// Reads a connection string; `Err` says what is wrong with it, without secrets.
 pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
@@ -29,7 +73,7 @@ pub fn stray_database(uri: &str) -> Option<String> {
 /// Creates the driver's client. The driver reads certificate files synchronously, and a caller may name one on a mount that
 /// hangs, so that happens on another thread, from the share of `deployment`.
 #[expect(clippy::disallowed_methods, reason = "the simulation never uses the driver")]
-pub(super) async fn client(deployment: &str, options: ClientOptions) -> Result<Client, String> {
+async fn client(deployment: &str, options: ClientOptions) -> Result<Client, String> {
     static READS: LazyLock<Shares> =
         LazyLock::new(|| Shares::new(CERTIFICATE_READS_MAX, CERTIFICATE_READS_PER_DEPLOYMENT));
     if !matches!(options.tls, Some(Tls::Enabled(_))) {

@@ -13,6 +13,7 @@ use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
 use mongodb::{Client, Cursor};
 
+use super::address::LazyConnection;
 use super::data_collection::DataCollection;
 use super::fault::LoadFault;
 use super::{address, advice};
@@ -75,7 +76,7 @@ pub(crate) mod code {
 /// A connected target. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Target {
-    client: Client,
+    pub(super) connection: Arc<LazyConnection>,
     shown: String,
     listener: Listener,
     is_waited_for: bool,
@@ -162,12 +163,12 @@ impl Target {
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
         let has_login = options.credential.is_some();
-        let client = address::client(deployment, options)
+        let connection = LazyConnection::new(deployment, options)
             .await
             .map_err(|detail| LoadFault::Uri { detail })?;
         let listener = Listener::default();
         Ok(Target {
-            client,
+            connection: Arc::new(connection),
             shown,
             listener,
             is_waited_for: true,
@@ -284,7 +285,8 @@ impl Target {
 
     /// Opens the cursor of a command, without a retry.
     pub(crate) async fn cursor(&self, db: &str, command: Document) -> Result<Cursor<RawDocumentBuf>, Error> {
-        Ok(self.client.database(db).run_cursor_command(command).await?.with_type())
+        let database = self.client().await?.database(db);
+        Ok(database.run_cursor_command(command).await?.with_type())
     }
 
     /// Whether a collection has no documents.
@@ -296,7 +298,7 @@ impl Target {
 
     /// The names of all collections and views in a database.
     pub(super) async fn names(&self, db: &str) -> Result<BTreeSet<String>, LoadFault> {
-        let listed = self.client.database(db).list_collection_names().await;
+        let listed = async { self.client().await?.database(db).list_collection_names().await }.await;
         listed
             .map(|names| names.into_iter().collect())
             .map_err(|e| self.fault("listCollections", &e))
@@ -323,10 +325,13 @@ impl Target {
 
     /// Runs a raw command. Also returns whether an earlier attempt may have had an effect.
     pub(crate) async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
-        let database = self.client.database(db);
         let mut patience = self.patience();
         loop {
-            let failure = match database.run_raw_command(without_time_limit(command.clone())).await {
+            let attempt = async {
+                let database = self.client().await?.database(db);
+                database.run_raw_command(without_time_limit(command.clone())).await
+            };
+            let failure = match attempt.await {
                 Ok(reply) => match passing_write_error(&reply) {
                     None => return Ok(patience.rewarded(reply)),
                     // The primary has written it, and a retry would only wait for the majority again. A resumed load sends it
@@ -340,9 +345,9 @@ impl Target {
         }
     }
 
-    /// The driver's client, for a caller that runs transactions.
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
+    /// The driver's client, without a retry.
+    pub(crate) async fn client(&self) -> Result<&Client, Error> {
+        Ok(&self.connection.get().await?.client)
     }
 
     fn patience(&self) -> RetriedCommand<'_> {

@@ -58,7 +58,7 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     /// Starts a session; nothing is written yet.
     pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, Refusal> {
-        let driver = live.target.client().start_session().await;
+        let driver = async { live.target.client().await?.start_session().await }.await;
         let driver = driver.map_err(|error| live.refusal("a session", &error))?;
         let id = match driver.id().get("id") {
             Some(Bson::Binary(id)) => id.bytes[..].try_into().ok().map(u128::from_be_bytes),
@@ -119,7 +119,7 @@ impl<'a> Session<'a> {
     }
 
     async fn find(&mut self, db: &str, command: RawDocumentBuf) -> Result<Vec<Bytes>, Error> {
-        let database = self.live.target.client().database(db);
+        let database = self.driver.client().database(db);
         let mut cursor = database
             .run_raw_cursor_command(command)
             .session(&mut self.driver)
@@ -147,7 +147,7 @@ impl<'a> Session<'a> {
                 ..DataCollection::ordinary(destinations[destination].name.clone())
             };
             let command = batch::in_transaction(&to, verb, &statements).map_err(Refusal::internal)?;
-            let database = self.live.target.client().database(&to.name.db);
+            let database = self.driver.client().database(&to.name.db);
             let reply = database.run_raw_command(command).session(&mut self.driver).await;
             let reply = reply.map_err(|error| match is_unreadable(&error) {
                 true => Setback::Rejected(

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::{Document, doc};
+use futures::FutureExt;
 use headwater_host::Host;
 use headwater_model::redact;
 use headwater_model::store_uri::MongodbStore;
+use headwater_mongo::route::{self, ConnectError, Connection};
 use headwater_mongo::{ConnectionString, message};
 use mongodb::IndexModel;
 use mongodb::action::Action;
@@ -66,7 +68,7 @@ pub async fn connect(
     Ok((Arc::new(renewed), set))
 }
 
-/// A client that connects when it is first used, and the members that the connection string names.
+/// A client of the replica set, and the members that the connection string names.
 pub(super) async fn client(
     place: &MongodbStore,
     password: Option<&str>,
@@ -75,7 +77,16 @@ pub(super) async fn client(
     let shown = redact::uri(&place.connection);
     let options = options(place, password, &shown).await?;
     let seeds = options.hosts.iter().map(ToString::to_string).collect();
-    let client = headwater_mongo::client(options).map_err(|message| refused(&shown, message))?;
+    let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
+    let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
+        ConnectError::Unusable(message) => refused(&shown, message),
+        ConnectError::Unreachable(error) => failure::of(&shown, &error),
+    })?;
+    // A store on one member of several would fail at the next election.
+    if let Some(pinned) = pinned.filter(|pinned| pinned.has_peers) {
+        let detail = format!("{pinned}: make the members reachable by their own names, or add directConnection=true");
+        return Err(StoreError::unavailable(&shown, detail));
+    }
     Ok((MongodbObjects::new(client, &place.database, host.clone()), seeds))
 }
 
