@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::cli::archive::Sink;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
+use crate::cli::past::printable;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, snapshot_id, typed};
 use crate::output::{Format, bytes, pairs, seconds, table, warning};
@@ -224,6 +225,7 @@ impl Restore {
         };
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
+        done.plan.server = plan.server;
         if self.to_dbpath.is_some() {
             let result = dbpath_result::Done::new(done, written, &self.dbpath.topology(), &self.at);
             format.print(&result, |result| {
@@ -314,8 +316,10 @@ impl Restore {
             [] => String::new(),
             dropped => format!(" It replaces these collections there: {}.", few(dropped)),
         };
+        let protected = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
+        let protected = protected.map_or(String::new(), |name| format!(", which is the source of {name}"));
         let about = format!(
-            "This writes {} of {} to {name}.{drops}",
+            "This writes {} of {} to {name}{protected}.{drops}",
             at::text(&self.at),
             source.deployment
         );
@@ -347,6 +351,11 @@ impl Restore {
         }
         facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
         facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
+        facts.extend(
+            plan.server
+                .iter()
+                .map(|server| ("server", printable(&server.to_string()))),
+        );
         if let Some(why) = &plan.unreachable {
             facts.push(("waits", format!("{why}; the restore begins when it answers")));
         }

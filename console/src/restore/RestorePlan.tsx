@@ -29,6 +29,7 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           Oplog:
             plan.oplog_slices > 0 && `${formatSpan(plan.at.t - plan.base_at.t)} (${formatBytes(plan.oplog_bytes)})`,
           Target: <UserText>{plan.to}</UserText>,
+          Server: plan.server && <UserText>{`${plan.server.address}, ${plan.server.role}`}</UserText>,
           Size: `${counted(plan.namespaces.length + plan.namespaces_left_out, "collection")}, about ${formatBytes(planBytes(plan))}`,
           Accounts: list(plan.accounts),
           "Documents expire": list(plan.expiring),

@@ -121,6 +121,9 @@ function Warnings({ plan, drops }: { plan: RestorePlanView; drops?: boolean }) {
       : "every collection of these names that it finds";
   return (
     <>
+      <Notice tone="warning">
+        {plan.server?.source_of && `The target is the source of ${plan.server.source_of}.`}
+      </Notice>
       <Notice tone="warning">{plan.unreachable && `${plan.unreachable}; the restore begins when it answers.`}</Notice>
       <Notice tone="warning">
         {haveCommonHost(plan.to, view.uri) && `The target is the live source of ${view.name}.`}

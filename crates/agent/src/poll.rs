@@ -1,5 +1,6 @@
 //! The poll: reports the state of the stream and answers requests for single documents.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
     let mut looked = Looked::default();
     let mut has_idled = false;
+    let mut sessions = BTreeMap::new();
     loop {
         position::record(ctx).await;
         let state = ctx.status.snapshot();
@@ -54,6 +56,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             members: state.members,
             only_secondary: state.only_secondary,
             filter: ctx.filter.clone(),
+            sessions: Some(std::mem::take(&mut sessions)),
         };
         let asked = Instant::now();
         // Somebody may wait for any other report.
@@ -74,7 +77,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
         let compares = reply.compare.as_ref().is_some_and(|order| !order.is_routine());
-        let reads = !reply.fetch.is_empty() || compares || reply.look.is_some();
+        let reads = !reply.fetch.is_empty() || compares || reply.look.is_some() || !reply.sessions.is_empty();
         if reads || reply.balancer.is_some() || reply.noop.is_some() {
             ctx.status.hurry();
         }
@@ -105,8 +108,14 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
                 continue;
             }
         }
+        for id in reply.sessions {
+            let found = async { ctx.source.foremost().await?.0.has_session(&id).await }.await;
+            sessions.insert(id, found.ok());
+        }
         if let Some(order) = reply.look {
             looked = position::look(ctx, order).await;
+        }
+        if reply.look.is_some() || !sessions.is_empty() {
             // A user waits for this report, so poll again at once.
             continue;
         }

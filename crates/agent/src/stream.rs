@@ -250,6 +250,7 @@ impl Stream {
             members: Vec::new(),
             only_secondary: None,
             filter: None,
+            sessions: None,
         };
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {

@@ -14,6 +14,7 @@ mod copies;
 mod deployments;
 mod diagnosis;
 mod holds;
+mod identity;
 mod keys;
 mod membership;
 mod metrics;
@@ -52,6 +53,7 @@ pub use cluster::Cluster;
 pub use deployments::Deployments;
 pub use diagnosis::Doctor;
 pub use holds::Holds;
+use identity::SourceIdentity;
 pub use metrics::MetricsPage;
 pub use past::Past;
 pub use present::Presence;
@@ -172,7 +174,13 @@ impl Api {
             router: router.clone(),
             status: status.clone(),
         });
+        let identity = Arc::new(SourceIdentity {
+            ctx: ctx.clone(),
+            router: router.clone(),
+            present: present.clone(),
+        });
         let restores = Arc::new(Restores {
+            identity: identity.clone(),
             ctx: ctx.clone(),
             ownership: ownership.clone(),
             present: present.clone(),
@@ -185,6 +193,7 @@ impl Api {
             present: present.clone(),
             snapshots: snapshots.clone(),
             restores: restores.clone(),
+            identity,
         });
         let verification = Arc::new(Verification {
             ctx: ctx.clone(),

@@ -23,6 +23,7 @@ use headwater_restore::past::scan::Scan;
 use headwater_restore::past::selector::Selector;
 use headwater_restore::past::{Resumable, namespace, source_diff, versions};
 
+use crate::identity::SourceIdentity;
 use crate::present::Presence;
 use crate::restores::Restores;
 use crate::snapshots::Snapshots;
@@ -32,6 +33,7 @@ pub struct Past {
     pub(crate) ctx: NodeContext,
     pub(crate) past_reads: PastReads,
     pub(crate) present: Arc<Presence>,
+    pub(crate) identity: Arc<SourceIdentity>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) restores: Arc<Restores>,
 }

@@ -19,6 +19,7 @@ use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
+use crate::identity::SourceIdentity;
 use crate::present::Presence;
 
 const WITHOUT_MAJORITY: &str = "this daemon reaches no majority, so it restores by itself, from the snapshots that it last knew. \
@@ -30,6 +31,7 @@ pub struct Restores {
     pub(crate) ctx: NodeContext,
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) present: Arc<Presence>,
+    pub(crate) identity: Arc<SourceIdentity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) local: Arc<LocalRestores>,
 }
@@ -49,9 +51,10 @@ impl Restores {
         view.behind = present.behind(view.at.into());
         view.remarks
             .extend(self.peers.lack_majority().then(|| WITHOUT_MAJORITY.to_owned()));
-        outline
-            .inspect_target(request, self.ctx.control.state().level, &mut view)
-            .await?;
+        let level = self.ctx.control.state().level;
+        if let Some(target) = outline.inspect_target(request, level, &mut view).await? {
+            self.identity.describe(&target, &mut view).await;
+        }
         Ok(view)
     }
 

@@ -1,4 +1,5 @@
-//! Rewinds a collection at the source. The order: the backup has caught up → plan → snapshot complete → run recorded → first write.
+//! Rewinds a collection at the source. The order: the server is the source → the backup has caught up → plan → snapshot
+//! complete → run recorded → first write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,10 +57,19 @@ impl Past {
         out: &Lines,
     ) -> Result<(), Refusal> {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        let server = self
+            .identity
+            .require_source(name, &live, request.allow_other_server, out)
+            .await?;
+        let is_source = server.source_of.is_some();
         let uuid = live.uuid(&namespace).await?;
-        let reading = reading.of(self
-            .caught_up(name, &request.options, live.last_write(&namespace).await?)
-            .await?);
+        // The backup never gets the writes of a copy.
+        let last_write = if is_source {
+            live.last_write(&namespace).await?
+        } else {
+            Ts::ZERO
+        };
+        let reading = reading.of(self.caught_up(name, &request.options, last_write).await?);
         let names = Namespaces::One(namespace.clone());
         let planned = reading.despite_grooms(|| async {
             let rewind = Rewind {
@@ -80,6 +90,7 @@ impl Past {
             ))
         });
         let (since, until, remarks, (mut view, writes)) = Box::pin(planned).await?;
+        view.server = Some(server);
         for remark in remarks.iter().chain(&writes.remarks) {
             out.remark(remark.clone()).await?;
         }
@@ -89,7 +100,9 @@ impl Past {
         if request.dry_run || view.insert + view.replace + view.delete == 0 {
             return Ok(());
         }
-        view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
+        if is_source {
+            view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
+        }
         let mut session = Session::start(&live).await?;
         view.run = Some(session.run.to_string());
         let run = Run {

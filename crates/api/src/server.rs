@@ -84,6 +84,7 @@ impl Server {
             PeerRequest::CatchUp(set, at_least, patience) => {
                 value(api.present.catch_up_here(&set, at_least, patience).await?)
             }
+            PeerRequest::FindSession(set, id) => value(ownership.set(&set).await?.find_session(id).await),
             PeerRequest::TrySource(_) | PeerRequest::TestChannels if !ctx.control.is_leader() => {
                 let message = "this node is not the leader; try again";
                 Err(Refusal::new(RefusalKind::Unavailable, message))

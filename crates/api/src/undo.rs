@@ -1,4 +1,4 @@
-//! Takes back selected changes at the source. The order: the backup has caught up → plan → run recorded → first write.
+//! Takes back selected changes at the source. The order: the server is the source → the backup has caught up → plan → run recorded → first write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,6 +77,10 @@ impl Past {
         out: &Lines,
     ) -> Result<(), Refusal> {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
+        let server = self
+            .identity
+            .require_source(name, &live, request.allow_other_server, out)
+            .await?;
         // The plan will have all writes of these runs.
         let ended: BTreeSet<RunId> = self
             .runs(name)
@@ -94,7 +98,8 @@ impl Past {
         }
         intent.runs = self.runs(name).into_iter().map(|(run, _)| (run.id, run)).collect();
         let until = request.selection.until.unwrap_or(At::Latest);
-        let plan = reading.plan_undo(&intent, &since, &until, out).await?;
+        let mut plan = reading.plan_undo(&intent, &since, &until, out).await?;
+        plan.view.server = Some(server);
         plan.check(&live, out).await?;
         plan.announce(out).await?;
         if request.dry_run || !plan.has_work() {

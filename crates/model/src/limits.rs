@@ -397,6 +397,8 @@ pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
 pub const SCRATCH_PER_FREE_BYTE: u64 = 3;
 /// Restores that are kept in the control state, running ones included.
 pub const RESTORES_KEPT: usize = 500;
+/// The deployments whose agents a plan asks whether its target is their source. Only those that look like the target count.
+pub const SOURCES_ASKED_MAX: usize = 16;
 /// How long `latest` and a hold wait for the backup to reach the source. An idle agent polls every two seconds at the least.
 pub const PRESENT_WAIT_SECONDS: u64 = 5;
 /// The same for a snapshot that must be current. It outlasts an election at the source, and ends before a client gives up.

@@ -357,6 +357,10 @@ pub struct PollRequest {
     /// The filter with which the stream was opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<NamespaceFilter>,
+    /// For the sessions of the last reply: whether the source knows each, or `None` if it did not tell. Agents before release
+    /// 0.4.0 take no such order, and never send this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<BTreeMap<String, Option<bool>>>,
 }
 
 /// Reports about several replica sets.
@@ -544,6 +548,9 @@ pub struct PollReply {
     /// An order to ask the source for its position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub look: Option<LookOrder>,
+    /// Sessions to look for at the source, by their ids in hexadecimal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sessions: Vec<String>,
 }
 
 /// A request for documents that the oplog changes and the scan did not read.

@@ -242,6 +242,9 @@ pub struct RewindRequest {
     pub to: At,
     /// The connection string of the source, with a user that may write to the collection.
     pub uri: String,
+    /// Whether `uri` may lead to another server than the source, for a rehearsal on a copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_other_server: bool,
     /// The operations that are undone, of `insert`, `update` and `delete`; all three by default.
     #[serde(default)]
     pub only: Vec<Operation>,
@@ -410,6 +413,9 @@ pub struct CollectionDiff {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RewindView {
+    /// The server that answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<crate::admin::ServerView>,
     /// Documents to insert, because they were deleted.
     pub insert: u64,
     /// Documents to replace, because they were updated.

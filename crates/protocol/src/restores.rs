@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Incarnation, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Behind, Position};
@@ -183,6 +183,28 @@ pub const UNDECIDED: &str = "not decided in the oplog stored";
 /// The words in `left_out` for documents that share their `_id` with one on another shard.
 pub const REPEATED_ID: &str = "whose _id another shard has too";
 
+/// The server that answered at the connection string of a target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ServerView {
+    /// The address at which the daemon reaches it.
+    pub address: String,
+    /// What it is, for people: `primary of replica set rs0`, `mongos` or `standalone server`.
+    pub role: String,
+    /// The protected deployment whose source it is.
+    pub source_of: Option<DeploymentName>,
+}
+
+impl std::fmt::Display for ServerView {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}, {}", self.address, self.role)?;
+        match &self.source_of {
+            Some(name) => write!(f, ": this is the source of {name}"),
+            None => Ok(()),
+        }
+    }
+}
+
 /// What a restore does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -240,6 +262,9 @@ pub struct RestorePlanView {
     /// The connection string of the target without its password, `archive` or `dbpath`. Dumps in a directory or a file
     /// are archives for the service: the command line writes the files.
     pub to: String,
+    /// The server that answered there, in a plan for one connection string.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<ServerView>,
     /// For data directories: the feature compatibility version at the point in time, such as `8.0`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_compatibility: Option<String>,

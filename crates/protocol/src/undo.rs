@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::At;
+use crate::admin::{At, ServerView};
 use crate::past::{DocumentDiff, Operation, ReadOptions};
 
 /// A set of changes. A change is selected if it meets every field that is given.
@@ -47,6 +47,9 @@ pub struct UndoRequest {
     pub selection: Selection,
     /// The connection string of the source, with a user that may write to the collections.
     pub uri: String,
+    /// Whether `uri` may lead to another server than the source, for a rehearsal on a copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_other_server: bool,
     /// Paths of whole numbers whose later changes are increments.
     #[serde(default)]
     pub counters: Vec<String>,
@@ -80,6 +83,9 @@ pub enum Preference {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UndoView {
+    /// The server that answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<ServerView>,
     /// The collections with selected changes.
     pub namespaces: Vec<String>,
     /// The selected changes.

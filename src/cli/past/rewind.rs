@@ -12,8 +12,8 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use super::answer::{Answer, Facts};
-use super::writing::{Writing, undo_command};
-use super::{Limits, quoted, resolved};
+use super::writing::{Writing, is_rehearsal, undo_command};
+use super::{Limits, printable, quoted, resolved};
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::instant;
 use crate::cli::{complete, snapshot_id};
@@ -113,6 +113,7 @@ impl Rewind {
             namespace: self.ns.clone(),
             to: snapshot_id::of_instant(client, &self.name, self.to.clone()).await?,
             uri: self.writing.uri()?,
+            allow_other_server: self.writing.allow_other_server,
             only: self.only.iter().map(operation).collect(),
             keep_newer: resolved(client, source, self.keep_newer.clone()).await?,
             dry_run: true,
@@ -133,7 +134,8 @@ impl Rewind {
                 format!("headwater diff {name} --ns {ns} --from {from} --show"),
             ));
         }
-        lines.extend(view.run.as_ref().map(|run| ("undo", undo_command(&self.name, run))));
+        let run = view.run.as_ref().filter(|_| !is_rehearsal(view.server.as_ref()));
+        lines.extend(run.map(|run| ("undo", undo_command(&self.name, run))));
         pairs(&lines)
     }
 }
@@ -144,7 +146,7 @@ async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Out
     while let Some(line) = answer.next().await.map_err(|failure| interrupted(failure, &view))? {
         let PastLine::Rewind(progress) = line else { continue };
         view = progress;
-        match &view.snapshot {
+        match view.snapshot.as_ref().or(view.run.as_ref()) {
             _ if request.dry_run => {}
             Some(_) => spinner.set_message(format!("{} of {} written", view.written, writes(&view))),
             None => spinner.set_message("a snapshot is being taken"),
@@ -171,12 +173,17 @@ fn writes(view: &RewindView) -> u64 {
 }
 
 fn plan_text(view: &RewindView) -> String {
-    pairs(&[
+    let server = view
+        .server
+        .iter()
+        .map(|server| ("server", printable(&server.to_string())));
+    let counts = [
         ("insert", format!("{} deleted since then", view.insert)),
         ("replace", format!("{} updated since then", view.replace)),
         ("delete", format!("{} inserted since then", view.delete)),
         ("keep", format!("{} skipped by --only or --keep-newer", view.kept)),
-    ])
+    ];
+    pairs(&Vec::from_iter(server.chain(counts)))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::answer::{Answer, Facts};
 use super::selection::Selecting;
-use super::writing::{Writing, undo_command};
+use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
@@ -97,6 +97,7 @@ impl Undo {
         let mut request = UndoRequest {
             selection: self.selection.resolved(client, &source).await?,
             uri: self.writing.uri()?,
+            allow_other_server: self.writing.allow_other_server,
             counters: self.counter,
             keep_fields: self.keep_field,
             prefer: self.prefer,
@@ -226,6 +227,7 @@ impl Report {
             "selected",
             format!("{changes} of {} in {names}", documents(view.documents)),
         )];
+        lines.extend(view.server.iter().map(|server| ("server", server.to_string())));
         if let Some(example) = &view.example {
             let [now, then] = [&example.before, &example.after].map(|state| state.as_deref().unwrap_or("missing"));
             lines.push(("example", format!("{now} → {then}")));
@@ -252,7 +254,7 @@ impl Report {
         lines.extend(
             view.run
                 .iter()
-                .filter(|_| view.written > 0)
+                .filter(|_| view.written > 0 && !is_rehearsal(view.server.as_ref()))
                 .map(|run| ("undo", undo_command(name, run))),
         );
         pairs(&Vec::from_iter(

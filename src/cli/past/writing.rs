@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use headwater_client::failure::Outcome;
 use headwater_model::DeploymentName;
+use headwater_protocol::admin::ServerView;
 
 use crate::cli::{typed, uri};
 
@@ -17,6 +18,9 @@ pub(super) struct Writing {
     /// Read --to-uri from this file, which takes precedence; - for standard input
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
+    /// Allow a server that is not the source, to rehearse on a copy of it
+    #[arg(long)]
+    pub allow_other_server: bool,
     /// Show what would be done, without changing anything
     #[arg(long)]
     pub dry_run: bool,
@@ -36,4 +40,9 @@ impl Writing {
 /// The command that takes back the writes of a run.
 pub(super) fn undo_command(name: &DeploymentName, run: &str) -> String {
     format!("headwater undo {name} --written-by {run} --to-uri URI")
+}
+
+/// Whether a run wrote to a copy. The backup never gets those writes, so no command takes them back.
+pub(super) fn is_rehearsal(server: Option<&ServerView>) -> bool {
+    server.is_some_and(|server| server.source_of.is_none())
 }

@@ -47,7 +47,7 @@ impl Member {
         }
     }
 
-    /// Runs a `find` whose small result comes in a single batch, and returns that.
+    /// Runs a query whose small result comes in a single batch, and returns that.
     pub async fn single_batch(&self, db: &str, find: Document) -> Result<Vec<Bson>, SourceError> {
         let reply = self.command(db, find).await?;
         let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
@@ -122,6 +122,17 @@ impl Member {
             .iter()
             .filter_map(|db| db.as_document()?.get_str("name").ok().map(str::to_owned));
         Ok(names.filter(|name| Namespace::is_kept_database(name)).collect())
+    }
+
+    /// Whether a client has lately used the session with this id on this server. The role `clusterMonitor` may ask.
+    pub async fn has_session(&self, id: &str) -> Result<bool, SourceError> {
+        let id = bson::Uuid::parse_str(id).map_err(SourceError::answer)?;
+        let pipeline = [
+            doc! { "$listLocalSessions": { "allUsers": true } },
+            doc! { "$match": { "_id.id": id } },
+        ];
+        let search = doc! { "aggregate": 1, "pipeline": &pipeline[..], "cursor": {} };
+        Ok(!self.single_batch("admin", search).await?.is_empty())
     }
 
     /// The shard that the server reports to belong to; `None` for a plain replica set.

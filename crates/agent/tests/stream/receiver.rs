@@ -230,6 +230,7 @@ impl Kept {
                     noop: None,
                     balancer: None,
                     compare: self.compare.clone(),
+                    sessions: Vec::new(),
                 })
             }
             other => Err(Refusal::new(RefusalKind::NotFound, other)),

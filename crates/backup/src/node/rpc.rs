@@ -69,6 +69,9 @@ pub enum PeerRequest {
     /// To the owner: wait until the backup has every confirmed write, and this position. Answered with
     /// [`crate::replica_set::catch_up::CaughtUp`].
     CatchUp(ReplicaSetId, Ts, Patience),
+    /// To the owner: let the agent look for this session at the source. Answered with
+    /// [`crate::replica_set::sessions::SessionSearch`].
+    FindSession(ReplicaSetId, String),
     /// To the leader: let an agent try a connection string.
     TrySource(SourceTrial),
     /// To the leader: send a test notification to every channel.

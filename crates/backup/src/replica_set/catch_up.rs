@@ -15,7 +15,7 @@ use crate::replica_set::live_status::AgentReport;
 /// Pause between two looks at the agent's answer and at the tip: a tenth of the time in which an agent gathers a slice.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 /// An agent that has not reported for so long is not waited for. One whose source is silent reports every five seconds.
-const GONE_AFTER: Duration = Duration::from_secs(10);
+pub(super) const GONE_AFTER: Duration = Duration::from_secs(10);
 const NO_AGENT: &str = "no agent reports from the source; start one, or check that it reaches the source";
 
 /// How long to wait for the backup.

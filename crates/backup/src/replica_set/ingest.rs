@@ -255,6 +255,7 @@ impl ReplicaSetContext {
             });
         }
         let look = (!reopen).then(|| self.looks.exchange(&request)).flatten();
+        let sessions = self.searches.exchange(&request);
         let now_ms = self.ctx.host.clock.now_ms();
         let clocks = request.clock_ms.map(|agent_ms| ClocksView {
             agent_ahead_seconds: (agent_ms - now_ms) / 1000,
@@ -294,6 +295,7 @@ impl ReplicaSetContext {
         Ok(PollReply {
             compare: self.live_status.compare_order.borrow().clone(),
             look,
+            sessions,
             reopen,
             fetch: self.live_status.fetches(),
             balancer,

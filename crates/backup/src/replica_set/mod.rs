@@ -14,6 +14,7 @@ pub mod live_status;
 mod looks;
 pub mod lost_blocks;
 pub mod scratch;
+pub mod sessions;
 pub mod standing;
 mod storage;
 
@@ -38,6 +39,7 @@ use crate::base::encryption::{Location, Purpose};
 use crate::base::work::{Gauge, Progress};
 use crate::replica_set::live_status::LiveStatus;
 use crate::replica_set::looks::Looks;
+use crate::replica_set::sessions::Searches;
 
 /// The stores of one incarnation.
 #[derive(Clone)]
@@ -65,6 +67,8 @@ pub struct ReplicaSetContext {
     pub live_status: LiveStatus,
     /// The questions about the position of the source.
     looks: Looks,
+    /// The questions about sessions at the source.
+    searches: Searches,
     /// Keeps the groom from deleting images that are not published yet. Locked for reading from the writing of an image's
     /// manifest until the control state names the image; locked for writing while unreferenced images are removed.
     pub images: Arc<tokio::sync::RwLock<()>>,
@@ -122,6 +126,7 @@ impl ReplicaSetContext {
             repository,
             live_status: epoch.map_or_else(LiveStatus::default, LiveStatus::of),
             looks: epoch.map_or_else(Looks::default, Looks::of),
+            searches: Searches::default(),
             images: Arc::default(),
             head: Arc::default(),
             written_images: parking_lot::Mutex::default(),

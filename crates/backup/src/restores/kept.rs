@@ -126,6 +126,7 @@ mod tests {
             unreachable: None,
             unchecked: Vec::new(),
             to: String::new(),
+            server: None,
             feature_compatibility: None,
             members: Vec::new(),
         }

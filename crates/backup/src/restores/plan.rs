@@ -181,6 +181,7 @@ pub(super) async fn view(
         unreachable: None,
         unchecked: Vec::new(),
         to: shown(&request.to),
+        server: None,
         feature_compatibility: None,
         members: Vec::new(),
     })

@@ -41,20 +41,24 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
 }
 
 impl RestoreTarget {
-    /// Checks the target and adds the findings to the plan. Refuses a restore that cannot succeed.
+    /// Checks the target and adds the findings to the plan. Refuses a restore that cannot succeed. Returns the connection, if
+    /// a server has answered.
     pub async fn inspect_target(
         self,
         request: &RestoreRequest,
         level: Level,
         view: &mut RestorePlanView,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Target>, Refusal> {
         let uri = match &request.to {
-            Destination::Archive => return Ok(()),
-            Destination::Dbpath(_) => return Ok(dbpath::foresee(&*self.outline.source, &self.chosen, view).await?),
+            Destination::Archive => return Ok(None),
+            Destination::Dbpath(_) => {
+                dbpath::foresee(&*self.outline.source, &self.chosen, view).await?;
+                return Ok(None);
+            }
             Destination::Cluster(_) => {
                 let unchecked = "whether the members of the new cluster can be reached, and are fresh";
                 view.unchecked.push(unchecked.to_owned());
-                return Ok(());
+                return Ok(None);
             }
             Destination::Uri(uri) => uri,
         };
@@ -67,7 +71,7 @@ impl RestoreTarget {
             // The target may still be starting.
             Err(LoadFault::Unreachable { target, detail }) => {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
-                return Ok(());
+                return Ok(None);
             }
             foreseen => foreseen.map_err(|e| refusal(&e))?,
         };
@@ -75,7 +79,7 @@ impl RestoreTarget {
         view.unchecked = foreseen.unchecked;
         view.remarks.extend(foreseen.remarks);
         view.left_out.extend(foreseen.left_out);
-        Ok(())
+        Ok(Some(target))
     }
 }
 

@@ -38,6 +38,7 @@ mod progress;
 mod replace;
 mod rights;
 mod schedule;
+mod server;
 pub(crate) mod server_settings;
 pub(crate) mod target;
 
@@ -59,6 +60,7 @@ pub use cursor::{Cursor, Stage};
 pub use fault::LoadFault;
 pub use pending_indexes::build_indexes;
 pub use preflight::{PredictedFault, predict_faults};
+pub use server::Server;
 pub use target::{OnBlocked, Target};
 
 use create::CreatePlan;

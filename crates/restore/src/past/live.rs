@@ -16,7 +16,7 @@ use super::diff::Defined;
 use super::meter::Meter;
 use crate::definitions;
 use crate::load::data_collection::DataCollection;
-use crate::load::{LoadFault, Target};
+use crate::load::{LoadFault, Server, Target};
 use crate::naming::Namespaces;
 
 /// A replica set, or a sharded cluster behind its router. Commands are not retried, since the request can be repeated.
@@ -78,6 +78,16 @@ impl LiveDatabase {
             RefusalKind::Conflict,
             format!("{} {cure}", live.target.shown()),
         ))
+    }
+
+    /// The connection.
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// Asks who answers.
+    pub async fn server(&self) -> Result<Server, Refusal> {
+        self.target.server().await.map_err(|fault| self.explained(fault))
     }
 
     pub(super) async fn hello(&self) -> Result<Document, Refusal> {

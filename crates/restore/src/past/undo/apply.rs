@@ -23,7 +23,7 @@ use crate::past::writer::plan::Write;
 use crate::past::writer::{Outcome, Purpose, Session};
 
 impl UndoPlan {
-    /// Requires that the server is the source: its collections have the UUIDs of the backup. If the plan has only dropped
+    /// Requires that the collections of the server have the UUIDs of the backup. If the plan has only dropped
     /// collections, any other one is asked.
     pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), Refusal> {
         let other = |name: &str| {

@@ -1,0 +1,176 @@
+//! Decides whether a user's connection string leads to the source of a protected deployment.
+//!
+//! Names, UUIDs, oplog positions and the id of a cluster all repeat in a clone. So this daemon uses a new session through the
+//! string, and the deployment's agent looks for that session at the source. Only where no agent can tell, names and terms decide.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headwater_backup::base::context::NodeContext;
+use headwater_backup::node::rpc::PeerRequest;
+use headwater_backup::replica_set::catch_up::Patience;
+use headwater_backup::replica_set::sessions::SessionSearch;
+use headwater_backup::replica_set::standing::BackupPosition;
+use headwater_cluster::State;
+use headwater_cluster::sharding::Role;
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_protocol::admin::{RestorePlanView, ServerView};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::load::{Server, Target};
+use headwater_restore::past::Lines;
+use headwater_restore::past::live::LiveDatabase;
+
+use crate::present::Presence;
+use crate::router::{Router, SHORT};
+
+/// An election, or the refresh of the server's sessions, can hide a session from one search.
+const SEARCHES: usize = 3;
+
+/// Compares servers with the sources.
+pub(crate) struct SourceIdentity {
+    pub(crate) ctx: NodeContext,
+    pub(crate) router: Arc<Router>,
+    pub(crate) present: Arc<Presence>,
+}
+
+/// The replica set of a deployment whose agent would find a session of this server: one with its name, or for a mongos any shard.
+fn witness(state: &State, name: &DeploymentName, server: &Server) -> Option<ReplicaSetId> {
+    let deployment = state.deployments.get(name)?;
+    let set = match &server.set {
+        Some(set) => deployment.stored_as.get(set).unwrap_or(set),
+        None => {
+            let members = deployment.sharding.as_ref().filter(|_| server.is_router)?.present();
+            members.min_by_key(|(_, member)| member.role == Role::ConfigServers)?.0
+        }
+    };
+    let set = ReplicaSetId::new(name.clone(), set).ok()?;
+    state.replica_sets.contains_key(&set).then_some(set)
+}
+
+/// Whether a server announces none of the members that were last seen of a replica set.
+fn has_other_members(state: &State, set: &ReplicaSetId, server: &Server) -> bool {
+    let known = state.replica_sets.get(set).map_or(&[][..], |record| &record.members);
+    !server.is_router && !known.is_empty() && !server.members.iter().any(|member| known.contains(member))
+}
+
+impl SourceIdentity {
+    /// Whether the server belongs to the source of a replica set; `None` if no agent can tell.
+    async fn is_source(&self, set: &ReplicaSetId, target: &Target, server: &Server) -> Option<bool> {
+        if self.present.member.only_reads() || !server.is_writable {
+            return None;
+        }
+        let (mut member, mut misses) = (None, 0);
+        while misses < SEARCHES {
+            let question = PeerRequest::FindSession(set.clone(), target.use_session(member.as_deref()).await?);
+            let patience = Patience::Brief.limit() + SHORT;
+            let search = self.router.call_owner(set, question, Bytes::new(), patience).await;
+            let SessionSearch {
+                is_known,
+                only_secondary,
+            } = search.ok()?;
+            if is_known? {
+                return Some(true);
+            }
+            let is_reachable = |only: &String| {
+                server.is_whole_set && server.members.iter().any(|member| member.eq_ignore_ascii_case(only))
+            };
+            if only_secondary.as_ref().is_some_and(|only| !is_reachable(only)) {
+                return None;
+            }
+            (member, misses) = (only_secondary, misses + 1);
+        }
+        Some(false)
+    }
+
+    /// Adds to the plan of a restore which server answered, and whether it is the source of any deployment.
+    pub(crate) async fn describe(&self, target: &Target, plan: &mut RestorePlanView) {
+        let Ok(server) = target.server().await else { return };
+        let (state, own) = (self.ctx.control.state(), plan.replica_set.deployment().clone());
+        let others = state.deployments.keys().filter(|name| **name != own);
+        let alike = std::iter::once(&own).chain(others);
+        let alike = alike.filter_map(|name| witness(&state, name, &server));
+        let mut alike: Vec<_> = alike.filter(|set| !has_other_members(&state, set, &server)).collect();
+        let unasked = alike.split_off(alike.len().min(limits::SOURCES_ASKED_MAX));
+        let answers = join_all(alike.iter().map(|set| self.is_source(set, target, &server))).await;
+        let mut answers: Vec<_> = alike.iter().map(ReplicaSetId::deployment).zip(answers).collect();
+        answers.extend(unasked.iter().map(|set| (set.deployment(), None)));
+        let first = |wanted| {
+            answers
+                .iter()
+                .find(|(_, answer)| *answer == wanted)
+                .map(|(name, _)| *name)
+        };
+        let source_of = first(Some(true)).cloned();
+        if let (None, Some(name)) = (&source_of, first(None)) {
+            let unchecked =
+                format!("whether the target is the source of {name}: it looks alike, and no agent can tell");
+            plan.unchecked.push(unchecked);
+        }
+        let pinned = server.pinned.as_ref();
+        plan.remarks
+            .extend(pinned.map(|why| format!("only the server in the connection string is used: {why}")));
+        plan.server = Some(ServerView {
+            source_of,
+            ..server.view()
+        });
+    }
+
+    /// Rejects a server that is not the source of the deployment, unless the user allows that.
+    pub(crate) async fn require_source(
+        &self,
+        name: &DeploymentName,
+        live: &LiveDatabase,
+        allows_other: bool,
+        out: &Lines,
+    ) -> Result<ServerView, Refusal> {
+        let (server, mut is_source) = (live.server().await?, false);
+        if let Some(set) = witness(&self.ctx.control.state(), name, &server) {
+            let proof = self.is_source(&set, live.target(), &server).await;
+            is_source = match proof {
+                Some(is_source) => is_source,
+                None => self.looks_alike(&set, live, &server).await?,
+            };
+            if is_source && proof.is_none() {
+                let remark = format!(
+                    "no agent can confirm that {} is the source of {name}; it could also be a copy with the same names",
+                    server.address
+                );
+                out.remark(remark).await?;
+            }
+        }
+        let view = ServerView {
+            source_of: is_source.then(|| name.clone()),
+            ..server.view()
+        };
+        if !is_source && !allows_other {
+            let message = format!(
+                "the server at --to-uri ({view}) is not the source of {name}; pass the address of the source, or \
+                 --allow-other-server to rehearse on a copy"
+            );
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        Ok(view)
+    }
+
+    /// Whether nothing contradicts that the server is the source. A copy holds its own elections, so its term seldom fits.
+    async fn looks_alike(&self, set: &ReplicaSetId, live: &LiveDatabase, server: &Server) -> Result<bool, Refusal> {
+        let (state, name) = (self.ctx.control.state(), set.deployment());
+        if let Some(sharding) = state.deployments.get(name).and_then(|known| known.sharding.as_ref()) {
+            let id = live.target().cluster_id().await.ok().flatten();
+            return Ok(id.is_none_or(|id| id == sharding.cluster));
+        }
+        if has_other_members(&state, set, server) {
+            return Ok(false);
+        }
+        let present = self.present.present(name, None, Patience::Long).await;
+        if let Some(behind) = present.behind(present.stored) {
+            let message = format!("the server cannot be compared with the source: {}", behind.reason);
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        let question = PeerRequest::Standing(set.clone());
+        let backup: BackupPosition = self.router.call_owner(set, question, Bytes::new(), SHORT).await?;
+        let terms = server.terms.zip(live.server().await?.terms).zip(backup.tip);
+        Ok(terms.is_some_and(|(((before, _), (_, after)), tip)| (before..=after).contains(&tip.term)))
+    }
+}
