@@ -638,6 +638,12 @@ pub enum Command {
         name: DeploymentName,
         filter: NamespaceFilter,
     },
+    /// Records the `replicaSetId` of the source. An incarnation has only one.
+    RecordSourceId {
+        set: ReplicaSetId,
+        incarnation: Incarnation,
+        id: String,
+    },
 }
 
 impl Command {
@@ -660,6 +666,7 @@ impl Command {
             | Command::SetHeadStop { .. }
             | Command::Copy(_)
             | Command::AlertReached { .. } => Level::THIRD,
+            Command::RecordSourceId { .. } => Level::FOURTH,
             _ => Level::SECOND,
         }
     }

@@ -108,6 +108,9 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             incarnation,
             members,
         } => replica_sets::record_members(state, set, *incarnation, members),
+        Command::RecordSourceId { set, incarnation, id } => {
+            replica_sets::record_source_id(state, set, *incarnation, id)
+        }
         Command::SetHeadStop {
             set,
             incarnation,

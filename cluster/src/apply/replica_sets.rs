@@ -57,6 +57,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        source_id: None,
     };
     let answer = fresh.assigned();
     state.replica_sets.insert(set.clone(), fresh);
@@ -81,6 +82,7 @@ pub(crate) fn start_incarnation(state: &mut State, set: &ReplicaSetId, expected:
     known.consistent_from = None;
     known.recovery_image = None;
     known.problem = None;
+    known.source_id = None;
     let answer = known.assigned();
     // Snapshots that were requested of the ended incarnation and are not complete never will be.
     state
@@ -194,6 +196,22 @@ pub(crate) fn record_members(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     members.clone_into(&mut known.members);
+    Ok(Response::Done)
+}
+
+pub(crate) fn record_source_id(state: &mut State, set: &ReplicaSetId, incarnation: Incarnation, id: &str) -> Answer {
+    if id.len() > limits::NAME_MAX_BYTES {
+        return Err(Response::refused(
+            RefusalKind::Limit,
+            "the id of the replica set is too long",
+        ));
+    }
+    let known = find(state, set)?;
+    check_incarnation(set, known, incarnation)?;
+    if known.source_id.get_or_insert_with(|| id.to_owned()) != id {
+        let message = format!("incarnation {incarnation} of {set} is of another source");
+        return Err(Response::refused(RefusalKind::Conflict, message));
+    }
     Ok(Response::Done)
 }
 

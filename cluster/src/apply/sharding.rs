@@ -4,6 +4,7 @@ use headwater_model::{DeploymentName, limits};
 
 use super::schedules;
 use crate::queries::deployments;
+use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::records::sharding::{Role, Sharding, merged};
 use crate::records::timetable::Timetable;
@@ -15,15 +16,12 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
         .sets_of(name)
         .find(|set| !found.members.contains_key(set.set()))
         .map(|set| set.set().to_owned());
+    let level = state.level;
     let deployment = deployments::find(state, name)?;
     let all = match &deployment.sharding {
         Some(known) if known.cluster != found.cluster => {
-            let message = format!(
-                "deployment {name} protects the sharded cluster {}, but the source is now {}; if that is intended, \
-                 remove the deployment and add it again",
-                known.cluster, found.cluster
-            );
-            return Err(Response::refused(RefusalKind::Conflict, message));
+            require_restored(name, known, found, level)?;
+            merged(known, found)
         }
         Some(known) => merged(known, found),
         None => match stranger {
@@ -52,6 +50,28 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
     }
     deployment.sharding = Some(all);
     Ok(Response::Done)
+}
+
+/// A restored cluster has a new id, and the names of the old one. Each member begins its new incarnation when its own stream
+/// shows the change.
+fn require_restored(name: &DeploymentName, known: &Sharding, found: &Sharding, level: Level) -> Result<(), Response> {
+    let config_servers = |sharding: &Sharding| {
+        let mut members = sharding.members.iter();
+        members.find_map(|(set, member)| (member.role == Role::ConfigServers).then(|| set.clone()))
+    };
+    let fix = match config_servers(known) == config_servers(found) {
+        true if level >= Level::FOURTH => return Ok(()),
+        true => "the backup continues once every daemon runs release 0.4.0".to_owned(),
+        false => format!(
+            "its config servers have another name, so add it with `headwater deployment add`, and run `headwater \
+             deployment stop {name}`"
+        ),
+    };
+    let message = format!(
+        "deployment {name} protects the sharded cluster {}, but the source is now {}: {fix}",
+        known.cluster, found.cluster
+    );
+    Err(Response::refused(RefusalKind::Conflict, message))
 }
 
 fn check(found: &Sharding) -> Result<(), Response> {

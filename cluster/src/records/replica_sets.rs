@@ -35,6 +35,9 @@ pub struct ReplicaSet {
     /// The incarnations whose oplog has an entry that cannot be applied, the oldest first. Since level 3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub head_stops: Vec<HeadStop>,
+    /// The `replicaSetId` of the source in this incarnation, once an agent could read it. Since level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
 }
 
 impl ReplicaSet {

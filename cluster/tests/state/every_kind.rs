@@ -224,6 +224,11 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
                 exclude: vec!["shop.logs".to_owned().try_into().unwrap()],
             },
         },
+        Command::RecordSourceId {
+            set: set(),
+            incarnation: Incarnation(1),
+            id: "65a1".to_owned(),
+        },
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -309,10 +314,11 @@ fn name(command: &Command) -> &'static str {
         Command::Copy(_) => NAMES[69],
         Command::AlertReached { .. } => NAMES[70],
         Command::SetFilter { .. } => NAMES[71],
+        Command::RecordSourceId { .. } => NAMES[72],
     }
 }
 
-pub const NAMES: [&str; 72] = [
+pub const NAMES: [&str; 73] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -385,4 +391,5 @@ pub const NAMES: [&str; 72] = [
     "Copy",
     "AlertReached",
     "SetFilter",
+    "RecordSourceId",
 ];

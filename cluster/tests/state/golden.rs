@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 16] = [
+const SINCE_0_2_0: [&str; 17] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -21,6 +21,7 @@ const SINCE_0_2_0: [&str; 16] = [
     "PlaceHold",
     "RaiseLevel",
     "RecordMembers",
+    "RecordSourceId",
     "ReleaseHold",
     "ResumeRestore",
     "RewordAlert",

@@ -37,6 +37,8 @@ pub struct StreamContext {
     pub incarnation: Incarnation,
     /// `buildInfo.version`.
     pub server_version: String,
+    /// The `replicaSetId` with which the stream was opened.
+    pub source_id: Option<String>,
     /// Whether every daemon can read sync slices that consist of leaves.
     pub sends_leaves: bool,
     /// Whether large collections are read in natural order. Agents before feature level 3 cannot continue such a scan.

@@ -177,6 +177,11 @@ impl AgentReports {
     /// Removes the reports of a stream that is being stopped.
     fn forget(&self, order: &StreamOrder) {
         self.fault(order, None);
+        self.no_cluster(order);
+    }
+
+    /// Withdraws the members, if they were found through this order.
+    pub fn no_cluster(&self, order: &StreamOrder) {
         if order.member.is_none() {
             self.change(|reported| reported.clusters.remove(&order.deployment));
         }

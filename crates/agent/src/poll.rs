@@ -57,6 +57,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             only_secondary: state.only_secondary,
             filter: ctx.filter.clone(),
             sessions: Some(std::mem::take(&mut sessions)),
+            source_id: ctx.source_id.clone(),
         };
         let asked = Instant::now();
         // Somebody may wait for any other report.

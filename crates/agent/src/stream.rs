@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headwater_host::{Backoff, Host};
 use headwater_model::{Incarnation, ReplicaSetId};
-use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, StreamFault};
+use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, Refusal, RefusalKind, StreamFault};
 
 use crate::context::{Status, StreamContext, StreamError};
 use crate::orders::{AgentReports, StreamOrder};
@@ -23,6 +23,8 @@ use crate::{scan, sharding, tail};
 
 /// How long a fault is only reported before the source is tried again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
+/// A stream is rejected for a moment when its lease or its order changes. A rejection that lasts this long is a fault.
+const REJECTED_FOR: Duration = Duration::from_secs(5);
 
 /// Streams one deployment without end. To stop it, drop the future.
 pub async fn run(
@@ -44,6 +46,7 @@ pub async fn run(
         order,
         known: None,
         prefers_seeds: false,
+        rejected_since: None,
         stalls: Stalls::default(),
     };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -60,6 +63,7 @@ pub async fn run(
             StreamError::Reopen(why) => tracing::info!(%deployment, "opening the stream again: {why}"),
             StreamError::Fault(fault) => {
                 tracing::error!(%deployment, "{fault}");
+                stream.record_rejection(None);
                 stream.report(fault).await;
             }
         }
@@ -102,6 +106,8 @@ struct Stream {
     known: Option<(ReplicaSetId, Incarnation)>,
     /// Whether the source was last found by its seeds, and not by the connection string.
     prefers_seeds: bool,
+    /// Since when the service rejects every attempt to open the stream.
+    rejected_since: Option<tokio::time::Instant>,
     stalls: Stalls,
 }
 
@@ -113,6 +119,7 @@ impl Stream {
             let Err(end) = self.inspect_cluster(&source).await;
             return Err(end);
         }
+        self.reports.no_cluster(&self.order);
         let set = self.named(&hello)?;
         if let Some(fault) = privileges::check(&node).await? {
             return Err(StreamError::Fault(fault));
@@ -132,6 +139,7 @@ impl Stream {
             set,
             incarnation: reply.incarnation,
             server_version: request.server_version,
+            source_id: request.source_id,
             sends_leaves: reply.level > 1,
             sends_stretches: reply.level > 2,
             may_hold_noops: reply.level > 2 && self.order.member.is_none(),
@@ -191,7 +199,7 @@ impl Stream {
             .map_err(|e| StreamError::refused(e.to_string(), "this replica set name is not supported"))
     }
 
-    async fn open(&self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {
+    async fn open(&mut self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {
         let request = OpenRequest {
             agent: self.settings.agent_id.clone(),
             server_version: node.version().await?,
@@ -201,6 +209,7 @@ impl Stream {
             members: node.hello().await?.members,
             shard: node.shard().await?,
             can_filter: true,
+            source_id: node.set_id().await?,
         };
         if let (Some(shard), None) = (&request.shard, &self.order.member) {
             tracing::warn!(
@@ -209,12 +218,37 @@ impl Stream {
                  shards: add its cluster by a connection string to the config servers or to a mongos"
             );
         }
-        let reply = self.service.open(set, &request).await?;
+        let reply = self.service.open(set, &request).await;
+        self.record_rejection(reply.as_ref().err());
+        let reply = reply?;
         tracing::info!(
             %set, incarnation = %reply.incarnation, server = node.address(), sync = reply.sync.is_some(),
             after = reply.tail.as_ref().map(|tail| tail.after.ts.to_string()), "stream opened"
         );
         Ok((request, reply))
+    }
+
+    /// Reports a rejection that lasts, since no daemon remembers it.
+    fn record_rejection(&mut self, refusal: Option<&Refusal>) {
+        let is_rejection = |refusal: &&Refusal| matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::Invalid);
+        let Some(refusal) = refusal.filter(is_rejection) else {
+            if self.rejected_since.take().is_some() {
+                self.reports.fault(&self.order, None);
+            }
+            return;
+        };
+        if self
+            .rejected_since
+            .get_or_insert_with(tokio::time::Instant::now)
+            .elapsed()
+            >= REJECTED_FOR
+        {
+            let fault = StreamFault::Refused {
+                detail: "its stream cannot be opened".to_owned(),
+                cure: refusal.message.clone(),
+            };
+            self.reports.fault(&self.order, Some(fault));
+        }
     }
 
     /// Reads again and again which members the cluster has. They are streamed once the service orders it.
@@ -251,6 +285,7 @@ impl Stream {
             only_secondary: None,
             filter: None,
             sessions: None,
+            source_id: None,
         };
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {

@@ -188,6 +188,9 @@ pub struct OpenRequest {
     /// Whether the agent follows [`OpenReply::filter`]; one before Headwater 0.3.0 does not.
     #[serde(default)]
     pub can_filter: bool,
+    /// The source's `replicaSetId` in hexadecimal; `None` if the user may not read it, and from agents before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
 }
 
 /// How to continue the stream. The agent requests it again after every lost connection and every refusal.
@@ -361,6 +364,9 @@ pub struct PollRequest {
     /// 0.4.0 take no such order, and never send this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions: Option<BTreeMap<String, Option<bool>>>,
+    /// The [`OpenRequest::source_id`] of the stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_id: Option<String>,
 }
 
 /// Reports about several replica sets.

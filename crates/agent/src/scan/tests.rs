@@ -166,6 +166,7 @@ impl Model {
             settings: Arc::new(settings),
             host,
             filter: None,
+            source_id: None,
         });
         let begun = SyncBegun {
             collections: vec![C],

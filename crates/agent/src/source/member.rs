@@ -124,6 +124,19 @@ impl Member {
         Ok(names.filter(|name| Namespace::is_kept_database(name)).collect())
     }
 
+    /// The `replicaSetId` in hexadecimal; `None` if the server does not tell this user.
+    pub async fn set_id(&self) -> Result<Option<String>, SourceError> {
+        let reply = match self.command("admin", doc! { "replSetGetConfig": 1 }).await {
+            Err(error @ SourceError::Server { .. }) if !error.is_server_gone() => return Ok(None),
+            reply => reply?,
+        };
+        let settings = reply
+            .get_document("config")
+            .and_then(|config| config.get_document("settings"));
+        let id = settings.and_then(|settings| settings.get_object_id("replicaSetId"));
+        Ok(id.ok().map(|id| id.to_hex()))
+    }
+
     /// Whether a client has lately used the session with this id on this server. The role `clusterMonitor` may ask.
     pub async fn has_session(&self, id: &str) -> Result<bool, SourceError> {
         let id = bson::Uuid::parse_str(id).map_err(SourceError::answer)?;

@@ -75,6 +75,7 @@ pub async fn run(
             Ok(Pause::Upgraded(version)) => {
                 return Err(StreamError::Reopen(format!("the source runs MongoDB {version} now")).into());
             }
+            Ok(Pause::Replaced) => return Err(StreamError::Reopen("the source has another id now".to_owned()).into()),
             Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamFault::OplogLost { detail }).into()),
             Err(error) if error.is_unauthorized() => {
                 let (node, _) = ctx.source.reader().await?;
@@ -101,6 +102,8 @@ enum Pause {
     Overtaken(String),
     /// The entry to continue from is permanently gone.
     Lost(String),
+    /// The source has another `replicaSetId` than when the stream was opened.
+    Replaced,
     /// The source has another version than when the stream was opened. The version decides how collections are read.
     Upgraded(String),
 }
@@ -127,6 +130,12 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     async fn follow(&mut self, primary_first: bool) -> Result<Pause, SourceError> {
+        if let Some(known) = &self.ctx.source_id {
+            let found = self.ctx.source.reader().await?.0.set_id().await?;
+            if found.is_some_and(|found| found != *known) {
+                return Ok(Pause::Replaced);
+            }
+        }
         let node = match resume_point::locate(&self.ctx.source, self.last, primary_first).await? {
             ResumePoint::At(node) => node,
             ResumePoint::Wait(why) => return Ok(Pause::Behind(why)),

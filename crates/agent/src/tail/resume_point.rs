@@ -60,7 +60,13 @@ async fn read_around(node: &Member, after: Optime) -> Result<ResumeCheck, Source
     } else {
         None
     };
-    Ok(judge(after, first, newest))
+    Ok(match judge(after, first, newest) {
+        // An oplog that is too small loses its oldest entries first.
+        ResumeCheck::Gone(_) if node.oldest().await?.ts <= after.ts => ResumeCheck::Gone(format!(
+            "the oplog has earlier entries, but not {after}: the source was restored or rolled back"
+        )),
+        check => check,
+    })
 }
 
 /// Looks for the entry `after` at all members: first at a secondary (or the primary if `primary_first`), then at the others.

@@ -172,6 +172,9 @@ impl Contents {
                 ..record.clone()
             });
             copied.head_stops.clone_from(&record.head_stops);
+            if copied.incarnation == record.incarnation {
+                copied.source_id.clone_from(&record.source_id);
+            }
             own.replica_sets.insert(set.clone(), copied);
             let repairs = theirs.repairs_of(set).iter().cloned();
             add_pieces(
@@ -279,6 +282,7 @@ impl Contents {
             let key = (set.clone(), group.id.clone());
             let is_newest = rank(&group.id, &snapshot) > self.newest(&set);
             if let Some(record) = self.state.replica_sets.get_mut(&set).filter(|_| is_newest) {
+                record.source_id.take_if(|_| record.incarnation != snapshot.incarnation);
                 (record.incarnation, record.phase) = (snapshot.incarnation, Phase::Complete);
                 record.consistent_from = snapshot.image.as_ref().map(|image| image.at);
                 record.recovery_image.clone_from(&snapshot.image);

@@ -6,10 +6,11 @@ use std::time::Duration;
 use headwater_cluster::State;
 use headwater_cluster::alerts::Condition;
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
-use headwater_model::{DeploymentName, eviction};
+use headwater_model::{BackupState, DeploymentName, eviction};
 use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
 use tokio::time::Instant;
 
+use crate::node::sharding;
 use crate::replica_set::health;
 
 /// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
@@ -104,6 +105,9 @@ impl KnownAgents {
         let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
         let judged = active.filter_map(|(name, deployment)| {
+            if let Some(reason) = self.rejected_report(state, name) {
+                return Some((name, vec![Condition::problem(BackupState::Behind, None, reason)]));
+            }
             if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
                 let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
                 return Some((name, health::of_fault(&known.fault, since_ms).into_iter().collect()));
@@ -121,6 +125,17 @@ impl KnownAgents {
             }
         });
         judged.map(|(name, conditions)| (name.clone(), conditions)).collect()
+    }
+
+    /// Why the last report of a sharded cluster, by the agent that streams it, cannot be recorded.
+    fn rejected_report(&self, state: &State, name: &DeploymentName) -> Option<String> {
+        let agent = self.find(&state.leases.get(name)?.agent, name)?;
+        let report = agent
+            .request
+            .clusters
+            .iter()
+            .find(|report| report.deployment == *name)?;
+        sharding::rejection(state, report)
     }
 
     fn fault_since(&self, name: &DeploymentName) -> Option<i64> {

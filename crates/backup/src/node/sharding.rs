@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_cluster::sharding::{self, Member, Role};
-use headwater_cluster::{Deployment, Sharding, State};
+use headwater_cluster::{Deployment, Response, Sharding, State, apply};
 use headwater_model::ReplicaSetId;
 use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest, Refusal, RefusalKind};
 
@@ -90,6 +90,15 @@ pub fn kind(deployment: &Deployment) -> &'static str {
     }
 }
 
+/// Why the control state rejects a report. New shards are then not backed up.
+pub(super) fn rejection(state: &State, report: &ClusterReport) -> Option<String> {
+    let command = sharding::plan(state, &report.deployment, &found(report), 0)?;
+    match apply(&mut state.clone(), &command) {
+        Response::Refused { message, .. } => Some(message),
+        _ => None,
+    }
+}
+
 /// Publishes the members that an agent found, if they are new and the agent streams the deployment. The leader calls this.
 pub async fn record_clusters(ctx: &NodeContext, request: &OrdersRequest) {
     let state = ctx.control.state();
@@ -97,7 +106,9 @@ pub async fn record_clusters(ctx: &NodeContext, request: &OrdersRequest) {
     for (name, report) in reports {
         let streams = state.leases.get(name).is_some_and(|lease| lease.agent == request.agent);
         let default_s = ctx.tuning.snapshot_interval_s;
-        let Some(command) = sharding::plan(&state, name, &found(report), default_s).filter(|_| streams) else {
+        // The status shows a rejection.
+        let is_taken = || streams && rejection(&state, report).is_none();
+        let Some(command) = sharding::plan(&state, name, &found(report), default_s).filter(|_| is_taken()) else {
             continue;
         };
         match submit(&ctx.control, command).await {

@@ -80,6 +80,7 @@ fn sample() -> Catalog {
                     next_snapshot_ms: Some(1_795_360_000_000),
                     members: Vec::new(),
                     head_stops: Vec::new(),
+                    source_id: None,
                 },
             },
             named("one", Some(image())),

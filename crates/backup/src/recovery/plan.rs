@@ -435,6 +435,7 @@ fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        source_id: None,
     }
 }
 
@@ -505,6 +506,7 @@ fn new_incarnation(record: &ReplicaSet, after: Incarnation) -> ReplicaSet {
         consistent_from: None,
         recovery_image: None,
         problem: None,
+        source_id: None,
         ..record.clone()
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
-use headwater_cluster::{Command, HoldCause, Level, ReplicaSet, State};
+use headwater_cluster::{Command, Level, ReplicaSet, State};
 use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
@@ -20,8 +20,6 @@ use crate::replica_set::fetches::FetchedDocuments;
 use crate::replica_set::live_status::AgentReport;
 use crate::replica_set::{ReplicaSetContext, Stores};
 
-/// How long a report waits for the control state to take the members of the source.
-const MEMBERS_WITHIN: Duration = Duration::from_secs(1);
 /// A frame up to this size, packed and unpacked, is validated without a blocking thread: an idle source's no-op fits.
 const SMALL_FRAME_BYTES: usize = 1024;
 
@@ -40,6 +38,13 @@ impl ReplicaSetContext {
                 self.id.deployment()
             );
             return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        if self
+            .begin_again_if_replaced(&record, request.source_id.as_deref())
+            .await?
+        {
+            let message = "the source was replaced, so a new incarnation has begun: open the stream again";
+            return Err(Refusal::new(RefusalKind::Stale, message));
         }
         self.live_status.opened(request.shard);
         let stores = self.stores(record.incarnation).await?;
@@ -232,16 +237,14 @@ impl ReplicaSetContext {
             && request.incarnation == record.incarnation
             && !overtaken
         {
-            tracing::warn!(set = %self.id, %detail, "the source no longer holds the last stored entry: a new incarnation begins");
-            if record.phase == Phase::Complete
-                && let Some(tip) = self.tip(record.incarnation).await?
-            {
-                let reason = format!(
-                    "the backup cannot continue from its last stored oplog entry, so a new initial sync began: {detail}"
-                );
-                self.place_hold(tip.ts, HoldCause::NewIncarnation, &reason).await?;
-            }
-            self.start_incarnation(record.incarnation).await?;
+            let reason = format!(
+                "the backup cannot continue from its last stored oplog entry, so a new initial sync began: {detail}"
+            );
+            self.begin_again(record, &reason).await?;
+        }
+        if request.incarnation == record.incarnation && !overtaken {
+            self.begin_again_if_replaced(record, request.source_id.as_deref())
+                .await?;
         }
         // An agent that only reports a fault has no stream, and so no filter.
         let streams = request.source_last.is_some();
@@ -282,9 +285,8 @@ impl ReplicaSetContext {
                 ..PollReply::default()
             });
         }
-        if state.level >= Level::THIRD && !request.members.is_empty() && request.members != record.members {
-            self.record_members(record, request.members).await;
-        }
+        self.record_source(state.level, record, request.members, request.source_id)
+            .await;
         if let Some(entry) = request.written_noop {
             self.noop_written(entry).await?;
         }
@@ -301,19 +303,6 @@ impl ReplicaSetContext {
             balancer,
             noop,
         })
-    }
-
-    /// Stores where the source was seen. The backup must go on without a leader, and the next report tries again.
-    async fn record_members(&self, record: &ReplicaSet, members: Vec<String>) {
-        let (set, incarnation) = (self.id.clone(), record.incarnation);
-        let command = Command::RecordMembers {
-            set,
-            incarnation,
-            members,
-        };
-        if let Ok(Err(refusal)) = tokio::time::timeout(MEMBERS_WITHIN, submit(&self.ctx.control, command)).await {
-            tracing::debug!(set = %self.id, "the members of the source were not recorded: {}", refusal.message);
-        }
     }
 
     /// The agent that has the lease, if it is another one.

@@ -15,6 +15,7 @@ mod looks;
 pub mod lost_blocks;
 pub mod scratch;
 pub mod sessions;
+mod source;
 pub mod standing;
 mod storage;
 

@@ -39,6 +39,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         next_snapshot_ms: None,
         members: vec![],
         head_stops: vec![],
+        source_id: None,
     };
     let snapshot = Snapshot {
         incarnation,

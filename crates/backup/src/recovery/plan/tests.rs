@@ -38,6 +38,7 @@ fn record(incarnation: u64, phase: Phase, recovery_image: Option<u32>) -> Replic
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        source_id: None,
     }
 }
 

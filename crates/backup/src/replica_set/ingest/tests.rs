@@ -70,6 +70,7 @@ async fn opened(set: &ReplicaSetContext) -> OpenReply {
         members: Vec::new(),
         shard: None,
         can_filter: true,
+        source_id: None,
     };
     set.open_stream(request).await.unwrap()
 }

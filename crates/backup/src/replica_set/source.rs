@@ -1,0 +1,71 @@
+//! Decides whether the source is still the one that this incarnation backs up, and begins the next one if it is not.
+//!
+//! A restored replica set may have the last stored oplog entry and other data. Only its `replicaSetId` shows that: `rs.initiate()`
+//! and a restore to a data directory choose it, and no upgrade, election or reconfiguration changes it.
+
+use std::time::Duration;
+
+use headwater_cluster::{Command, HoldCause, Level, ReplicaSet};
+use headwater_model::Phase;
+use headwater_protocol::agent::Refusal;
+
+use crate::base::submit::submit;
+use crate::replica_set::ReplicaSetContext;
+
+/// How long a report waits for the control state to take what it says of the source.
+const RECORDED_WITHIN: Duration = Duration::from_secs(1);
+
+impl ReplicaSetContext {
+    /// Ends the incarnation if the source has another id, and returns whether it did. An unknown id proves nothing.
+    pub(super) async fn begin_again_if_replaced(&self, record: &ReplicaSet, id: Option<&str>) -> Result<bool, Refusal> {
+        let Some((known, found)) = record
+            .source_id
+            .as_deref()
+            .zip(id)
+            .filter(|(known, found)| known != found)
+        else {
+            return Ok(false);
+        };
+        let reason = format!(
+            "the replica set was restored or replaced, so a new initial sync began: its replicaSetId was {known}, and \
+             is {found} now"
+        );
+        self.begin_again(record, &reason).await.map(|()| true)
+    }
+
+    /// Begins a new incarnation, and keeps the backups of the ended one under a hold.
+    pub(super) async fn begin_again(&self, record: &ReplicaSet, reason: &str) -> Result<(), Refusal> {
+        tracing::warn!(set = %self.id, "a new incarnation begins: {reason}");
+        if record.phase == Phase::Complete
+            && let Some(tip) = self.tip(record.incarnation).await?
+        {
+            self.place_hold(tip.ts, HoldCause::NewIncarnation, reason).await?;
+        }
+        self.start_incarnation(record.incarnation).await
+    }
+
+    /// Stores where the source was seen, and its id. The backup must go on without a leader, and the next report tries again.
+    pub(super) async fn record_source(
+        &self,
+        level: Level,
+        record: &ReplicaSet,
+        members: Vec<String>,
+        id: Option<String>,
+    ) {
+        let (set, incarnation) = (self.id.clone(), record.incarnation);
+        let command = match id.filter(|_| level >= Level::FOURTH && record.source_id.is_none()) {
+            Some(id) => Command::RecordSourceId { set, incarnation, id },
+            None if level >= Level::THIRD && !members.is_empty() && members != record.members => {
+                Command::RecordMembers {
+                    set,
+                    incarnation,
+                    members,
+                }
+            }
+            None => return,
+        };
+        if let Ok(Err(refusal)) = tokio::time::timeout(RECORDED_WITHIN, submit(&self.ctx.control, command)).await {
+            tracing::debug!(set = %self.id, "what the agent saw of the source was not recorded: {}", refusal.message);
+        }
+    }
+}
