@@ -29,7 +29,7 @@ pub use definition::{Definition, derived_id};
 pub use error::Error;
 pub use index::{Doubt, foreseen_doubt};
 pub use report::{Builder, UnwrittenIndex, Watch, Written};
-pub use seed::Seed;
+pub use seed::{Seed, term_after};
 pub use table::Compressor;
 pub use versions::servers_for;
 pub use writer::{Options, write};

@@ -16,6 +16,17 @@ const VOTERS_MAX: i32 = 7;
 /// The memory that a server gives to the sort of one build by default.
 const BUILD_BYTES: u64 = 200 << 20;
 
+/// More elections than a replica set holds after its last image: one every ten seconds for three months.
+const TERM_STEP: i64 = 1_000_000;
+
+/// The term in which a new set begins, if `newest` is the highest one in any image of its source.
+///
+/// Drivers reject a primary whose term is below one that they have seen, so running applications need a higher one. The result
+/// is rounded, so that commands for different members find the same.
+pub fn term_after(newest: i64) -> i64 {
+    (newest.max(0) / TERM_STEP + 1).saturating_mul(TERM_STEP)
+}
+
 /// A new replica set.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Seed {
@@ -67,7 +78,7 @@ impl Seed {
     /// a directory with other data cannot join and silently differ.
     pub(crate) fn collections(
         &self,
-        at: Ts,
+        (at, term): (Ts, i64),
         content: &[u8],
         builds: Builds,
         oplog_bytes: u64,
@@ -80,8 +91,10 @@ impl Seed {
             rawdoc! { "_id": number, "host": host.as_str(), "votes": votes, "priority": votes }
         };
         let members: RawArrayBuf = (0..).zip(&self.members).map(member).collect();
+        // Some drivers compare the version before the term. Half of its range is left for reconfigurations.
+        let version = term.clamp(TERM_STEP, i64::from(i32::MAX / 2)) as i32;
         let mut configuration = rawdoc! {
-            "_id": self.name.as_str(), "version": 1, "term": 1, "protocolVersion": 1_i64, "members": members,
+            "_id": self.name.as_str(), "version": version, "term": 1, "protocolVersion": 1_i64, "members": members,
             "settings": { "replicaSetId": id },
         };
         if self.is_config {
@@ -92,11 +105,12 @@ impl Seed {
             indexes: Vec::new(),
             ..Definition::generated("local", "oplog.rs", &salt)
         };
+        // No write has term 0, so an agent never takes this entry for the source's own at that position.
         let entry = rawdoc! {
-            "op": "n", "ns": "", "o": { "msg": "restored" }, "ts": Timestamp::from(at), "t": 1_i64, "v": 2_i64,
+            "op": "n", "ns": "", "o": { "msg": "restored" }, "ts": Timestamp::from(at), "t": 0_i64, "v": 2_i64,
             "wall": DateTime::from_millis(i64::from(at.seconds()) * 1000),
         };
-        let vote = rawdoc! { "_id": id, "term": 1_i64, "candidateIndex": -1_i64 };
+        let vote = rawdoc! { "_id": id, "term": term.max(TERM_STEP), "candidateIndex": -1_i64 };
         [
             (oplog, vec![entry]),
             (
@@ -109,5 +123,17 @@ impl Seed {
                 builds.rows,
             ),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elections_do_not_change_the_first_term_and_each_restore_raises_it() {
+        let first = term_after(1);
+        assert_eq!(term_after(5000), first);
+        assert!(first > 5000 && term_after(first + 1) >= 2 * first);
     }
 }

@@ -33,6 +33,9 @@ pub struct Directory {
     pub at: (u32, u32),
     /// The replica set whose members start on it.
     pub seed: Option<Seed>,
+    /// The term in which that set begins: see [`crate::term_after`]. Daemons before release 0.4.0 send none.
+    #[serde(default)]
+    pub term: i64,
 }
 
 impl Directory {

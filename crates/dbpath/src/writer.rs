@@ -87,7 +87,8 @@ fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written,
     }
     if let Some(seed) = &site.directory.seed {
         let (content, builds) = (reader.take_digest(), std::mem::take(&mut catalog.builds));
-        for (definition, rows) in seed.collections(site.directory.ts(), &content, builds, site.options.oplog_bytes) {
+        let start = (site.directory.ts(), site.directory.term);
+        for (definition, rows) in seed.collections(start, &content, builds, site.options.oplog_bytes) {
             let mut collection = Collection::begin(site, definition)?;
             collection.add(Batch {
                 documents: rows.len() as u32,
@@ -125,6 +126,7 @@ mod tests {
             compatibility: "8.0".to_owned(),
             at: (1, 1),
             seed: Some(seed),
+            term: 0,
         })?];
         for copy in 0..copies {
             let mut definition = Definition::generated("shop", &format!("c{copy}"), &[]);

@@ -7,7 +7,7 @@ use futures::channel::mpsc;
 use futures::future::try_join_all;
 use futures::{SinkExt, Stream, StreamExt};
 use headwater_dbpath::stream::{self, Batcher, Directory};
-use headwater_dbpath::{Definition, Seed};
+use headwater_dbpath::{Definition, Seed, term_after};
 use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::agent::Refusal;
 
@@ -37,6 +37,7 @@ pub fn with_pauses(frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
 pub struct Sender {
     frames: Frames,
     pub(super) at: Position,
+    term: i64,
     left_out: Vec<String>,
     pub(super) remarks: Vec<String>,
 }
@@ -91,11 +92,12 @@ impl Opened<'_> {
 }
 
 impl Sender {
-    /// Begins the stream of a point in time.
-    pub fn new(frames: Frames, at: Position) -> Sender {
+    /// Begins the stream of a point in time. `newest_term` is the highest one in any image of the deployment.
+    pub fn new(frames: Frames, at: Position, newest_term: i64) -> Sender {
         Sender {
             frames,
             at,
+            term: term_after(newest_term),
             left_out: Vec::new(),
             remarks: Vec::new(),
         }
@@ -124,6 +126,7 @@ impl Sender {
             compatibility: contents.compatibility.text.clone(),
             at: (self.at.t, self.at.i),
             seed: contents.seed,
+            term: self.term,
         };
         self.send(stream::directory(&directory).map_err(Refusal::internal)?)
             .await?;

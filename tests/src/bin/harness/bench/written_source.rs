@@ -34,6 +34,7 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
         compatibility: release,
         at: (1, 1),
         seed: None,
+        term: 0,
     })?;
     let own = frames(
         &Definition::generated("admin", "system.version", &[]),
