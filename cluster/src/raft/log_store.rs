@@ -28,6 +28,8 @@ pub(crate) struct LogStore {
     /// `None` only in openraft's own tests for storages, whose logs have gaps and are purged beyond what was applied:
     /// neither is checked there.
     covered: Option<watch::Receiver<u64>>,
+    /// Whether the stored vote is read as not yet won.
+    has_resigned: bool,
 }
 
 impl LogStore {
@@ -38,6 +40,7 @@ impl LogStore {
         let store = LogStore {
             disk: disk.clone(),
             covered,
+            has_resigned: false,
         };
         let purged = store.purged()?;
         let mut first = None;
@@ -58,6 +61,14 @@ impl LogStore {
         }
         disk.get::<VoteRecord>(VOTE)?;
         Ok(store)
+    }
+
+    /// Keeps `node` from resuming the lead that it had before its restart, and returns whether it had one. If its disk was set
+    /// back, it would write other entries under ids that its followers already have. An election compares the logs first.
+    pub(crate) fn resign(&mut self, node: u64) -> Result<bool, DiskError> {
+        let vote = self.disk.get::<VoteRecord>(VOTE)?;
+        self.has_resigned = vote.is_some_and(|vote| vote.committed && vote.node == node);
+        Ok(self.has_resigned)
     }
 
     fn wholeness(&self) -> GapPolicy {
@@ -160,10 +171,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         let vote = self.disk.get::<VoteRecord>(VOTE);
-        Ok(self
-            .disk
-            .or_stop(ErrorSubject::Vote, ErrorVerb::Read, vote)?
-            .map(Vote::from))
+        let vote = self.disk.or_stop(ErrorSubject::Vote, ErrorVerb::Read, vote)?;
+        Ok(vote.map(|vote| {
+            let committed = vote.committed && !self.has_resigned;
+            Vote::from(VoteRecord { committed, ..vote })
+        }))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use headwater_host::{ExitReason, Host, Kv, TaskEnded};
 use headwater_model::limits;
 use openraft::error::{ClientWriteError, Fatal, InitializeError, RaftError};
-use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy, StorageHelper};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
@@ -56,14 +56,28 @@ impl Node {
         let failed = |error: &dyn std::fmt::Display| ControlError::Start(error.to_string());
         let disk = Disk::new(host, kv);
         disk.identify(id).await.map_err(|error| failed(&error))?;
-        let machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
-        let log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
+        let mut machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
+        let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
+        let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
+        let known = known.map_err(|error| failed(&error))?;
+        let voters: Vec<u64> = known.effective().voter_ids().collect();
+        let is_one_of_several = voters.len() > 1 && voters.contains(&id.0);
+        let has_resigned = is_one_of_several && log.resign(id.0).map_err(|error| failed(&error))?;
         let state = machine.watch();
         let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);
         let network = Network(settings.transport.clone());
         let raft = Raft::new(id.0, config, network, log, machine)
             .await
             .map_err(|error| failed(&error))?;
+        if has_resigned {
+            // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
+            let (raft, lease) = (raft.clone(), Duration::from_millis(settings.election_max_ms));
+            raft.runtime_config().elect(false);
+            drop(host.spawn(async move {
+                sleep(lease).await;
+                raft.runtime_config().elect(true);
+            }));
+        }
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
         if is_alone(&raft, id).await? {
