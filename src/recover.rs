@@ -62,9 +62,14 @@ impl Recovery {
 
     /// Watches the store for `patience`, and returns an object that was written meanwhile: a sign that a daemon still works.
     pub async fn sign_of_life(&self, patience: Duration) -> Outcome<Option<String>> {
-        detect_running_cluster(self.opened.objects.as_ref(), &self.found, patience)
-            .await
-            .map_err(store_fault)
+        detect_running_cluster(
+            self.opened.objects.as_ref(),
+            &self.found,
+            self.host.entropy.number(),
+            patience,
+        )
+        .await
+        .map_err(store_fault)
     }
 
     /// The parts of a node that reads what the plan names, and takes nothing over.

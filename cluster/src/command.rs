@@ -1,6 +1,7 @@
 //! The commands that change the control state.
 
 mod copies;
+mod history;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use crate::records::balancer::BalancerStep;
 use crate::records::catalog::CatalogEntry;
 use crate::records::checkpoints::MemberImage;
 use crate::records::grooms::GroomReport;
+use crate::records::history::StoreName;
 use crate::records::holds::Hold;
 use crate::records::integrity::{CheckKind, CheckProgress, Damage, RepairedImage, ScrubCycle};
 use crate::records::keys::Key;
@@ -30,6 +32,7 @@ use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
 pub use copies::CopyCommand;
+pub use history::HistoryCommand;
 pub use trash::TrashCommand;
 
 /// A change of the control state.
@@ -644,6 +647,8 @@ pub enum Command {
         incarnation: Incarnation,
         id: String,
     },
+    /// Changes what is known of the history of a store.
+    History(StoreName, HistoryCommand),
 }
 
 impl Command {
@@ -666,7 +671,7 @@ impl Command {
             | Command::SetHeadStop { .. }
             | Command::Copy(_)
             | Command::AlertReached { .. } => Level::THIRD,
-            Command::RecordSourceId { .. } => Level::FOURTH,
+            Command::RecordSourceId { .. } | Command::History(..) => Level::FOURTH,
             _ => Level::SECOND,
         }
     }

@@ -96,6 +96,13 @@ pub mod copies {
     pub use crate::records::copies::*;
 }
 
+/// Whether the control state and its stores share one history.
+pub mod history {
+    pub use crate::command::HistoryCommand;
+    pub use crate::plan::history::*;
+    pub use crate::records::history::*;
+}
+
 /// Holds: what retention keeps until a user releases it.
 pub mod holds {
     pub use crate::queries::holds::*;

@@ -16,6 +16,7 @@ use crate::records::checkpoints::Checkpoints;
 use crate::records::copies::StoreCopy;
 use crate::records::deployments::Deployment;
 use crate::records::grooms::Grooming;
+use crate::records::history::History;
 use crate::records::holds::Holds;
 use crate::records::integrity::Integrity;
 use crate::records::keys::Key;
@@ -99,6 +100,9 @@ pub struct State {
     /// The second copies, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, StoreCopy>,
+    /// What was written into each store, by which it is recognised. Since level 4.
+    #[serde(default, skip_serializing_if = "History::is_unused")]
+    pub history: History,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

@@ -1,7 +1,6 @@
 //! `headwater cluster recover`: begins a new cluster from the store alone, after every daemon was lost.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use headwater_backup::recovery::NOT_READ;
@@ -10,6 +9,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_config::keys as settings_keys;
 use headwater_store::backend::open::Access;
+use headwater_store::markers::KNOCK_ANSWERED_WITHIN;
 use serde::Serialize;
 
 use crate::cli::global::Global;
@@ -17,9 +17,6 @@ use crate::cli::{daemon, typed};
 use crate::output::{Format, table};
 use crate::recover::{self, Recovery};
 use crate::{confirm, keys, logging, owner};
-
-/// How long the store is watched for other writers. Even an idle source writes an oplog entry every ten seconds.
-const WATCH: Duration = Duration::from_secs(12);
 
 /// Disaster recovery: begin a new cluster from the storage alone, after every daemon was lost.
 ///
@@ -119,7 +116,7 @@ impl Recover {
         );
         confirm::typed(&about, former, self.yes)?;
         if !self.force
-            && let Some(object) = recovery.sign_of_life(WATCH).await?
+            && let Some(object) = recovery.sign_of_life(KNOCK_ANSWERED_WITHIN).await?
         {
             let message = format!("the former cluster is still running: it just wrote {object}; nothing was done");
             let failure = Failure::new(Exit::Conflict, message);

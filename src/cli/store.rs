@@ -1,6 +1,7 @@
-//! `headwater store`: moves backups to another storage, and reads the past of a bucket.
+//! `headwater store`: moves backups to another storage, reads the past of a bucket, and reclaims a store.
 
 mod past;
+mod reclaim;
 
 use std::path::PathBuf;
 
@@ -34,6 +35,8 @@ pub enum Store {
     History(past::History),
     /// Copy an earlier state of a versioned bucket to an empty store
     Copy(Box<past::CopyStore>),
+    /// Continue with a store that was set back, or take a copy back from another cluster
+    Reclaim(reclaim::Reclaim),
 }
 
 impl Store {
@@ -45,6 +48,7 @@ impl Store {
             Store::Move(moving) => moving.run(&host, global).await,
             Store::History(history) => history.run(&host, global.output).await,
             Store::Copy(copy) => copy.run(&host, global.output).await,
+            Store::Reclaim(reclaim) => reclaim.run(&global.client()?, global.output).await,
         }
     }
 }

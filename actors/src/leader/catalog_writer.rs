@@ -1,4 +1,5 @@
-//! The actor that keeps the catalog in the store up to date, so that a cluster can be recovered from the store alone.
+//! The actor that keeps the catalog in the store up to date, so that a cluster can be recovered from the store alone. Before
+//! each catalog, and every minute, it checks that the store has this cluster's history.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context};
 use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::submit::ask_check;
+use headwater_backup::base::submit::ask_checks;
 use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_backup::history;
 use headwater_backup::node::store_conditions;
 use headwater_cluster::alerts::Condition;
 use headwater_cluster::integrity::CheckKind;
@@ -114,7 +115,13 @@ impl Claims {
     async fn check(&self, own: &str) -> Result<(), StoreError> {
         let StoreStatus { ctx, emptied } = &*self.status;
         match ownership::owner(ctx.objects.as_ref()).await? {
-            Some(owner) if owner == own => _ = emptied.send_replace(None),
+            Some(owner) if owner == own => {
+                emptied.send_replace(None);
+                // Once, so that a failover to this daemon need not wait for it.
+                if ctx.history_checked.lock().is_none() {
+                    history::agrees(ctx, history::RECENT).await?;
+                }
+            }
             Some(owner) => ctx.host.exit.exit(ExitReason::Fenced(match ownership::cluster_of(&owner) == own {
                 true => format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store"),
                 false => format!("the store was recovered for another cluster, {owner}: cluster {own} has ended, and this daemon stops"),
@@ -122,7 +129,8 @@ impl Claims {
             None => match ownership::reclaim(ctx.objects.as_ref(), own).await? {
                 ClusterTraces::Of(owner) if owner == own => {
                     emptied.send_replace(None);
-                    verify_structures(ctx).await;
+                    // Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
+                    ask_checks(ctx, CheckKind::Structure).await;
                 }
                 _ if self.status.is_emptied() => {}
                 _ => {
@@ -144,15 +152,6 @@ impl Claims {
             if let Err(error) = ownership::renew_separate_claim(store.as_ref(), own).await {
                 tracing::debug!(%error, "the claim on a store could not be renewed");
             }
-        }
-    }
-}
-
-/// Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
-async fn verify_structures(ctx: &NodeContext) {
-    for (set, _) in ctx.control.state().replica_sets.iter() {
-        if let Err(fault) = ask_check(ctx, set, CheckKind::Structure, ctx.host.clock.now_ms()).await {
-            tracing::warn!(%set, ?fault, "the structure is not verified; run `headwater verify data`");
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::replica_sets::next_epoch;
 use crate::command::CopyCommand;
 use crate::records::copies::StoreCopy;
+use crate::records::history::StoreName;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
 
@@ -12,6 +13,9 @@ pub(super) fn carry_out(state: &mut State, command: &CopyCommand) -> Answer {
             state
                 .copies
                 .retain(|name, known| copies.get(name).is_some_and(|(store, _)| *store == known.store));
+            let is_kept =
+                |store: &StoreName| !matches!(store, StoreName::Copy(name) if !state.copies.contains_key(name));
+            state.history.stores.retain(|store, _| is_kept(store));
             for (name, (store, interval_s)) in copies {
                 let new = || StoreCopy {
                     store: store.clone(),

@@ -11,6 +11,7 @@ mod checkpoints;
 mod copies;
 pub(crate) mod deployments;
 mod grooms;
+mod history;
 mod holds;
 mod integrity;
 mod keys;
@@ -74,6 +75,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
         Command::Copy(command) => copies::carry_out(state, command),
+        Command::History(store, command) => history::carry_out(state, store, command),
         Command::RecordLocks(locks) => {
             state.locks.clone_from(locks);
             Ok(Response::Done)

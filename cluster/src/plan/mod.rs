@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod balancer;
 pub mod checkpoints;
+pub mod history;
 pub mod leases;
 pub mod levels;
 pub mod placement;

@@ -61,7 +61,7 @@ impl Alert {
 }
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 17] = [
+pub const KINDS: [(&str, &str); 18] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without intervention"),
@@ -69,6 +69,10 @@ pub const KINDS: [(&str, &str); 17] = [
     ("agent_down", "no agent of a deployment is reporting"),
     ("node_down", "a node of the cluster does not answer"),
     ("damage", "stored data is damaged"),
+    (
+        "history_differs",
+        "the control state, the store or a copy was set back or cloned",
+    ),
     ("stopped", "a user stopped a deployment"),
     (
         "proof_late",

@@ -11,6 +11,7 @@ pub mod checkpoints;
 pub mod copies;
 pub mod deployments;
 pub mod grooms;
+pub mod history;
 pub mod holds;
 pub mod integrity;
 pub mod keys;

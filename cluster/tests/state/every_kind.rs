@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_cluster::history::{HistoryCommand, StoreName};
 use headwater_cluster::integrity::{CheckState, ScrubCycle};
 use headwater_cluster::{CatalogEntry, Command, Hold, HoldCause, Level, NodeId, RestoreState};
 use headwater_model::{Epoch, Incarnation, Phase};
@@ -229,6 +230,8 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             incarnation: Incarnation(1),
             id: "65a1".to_owned(),
         },
+        Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
+        Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -315,10 +318,11 @@ fn name(command: &Command) -> &'static str {
         Command::AlertReached { .. } => NAMES[70],
         Command::SetFilter { .. } => NAMES[71],
         Command::RecordSourceId { .. } => NAMES[72],
+        Command::History(..) => NAMES[73],
     }
 }
 
-pub const NAMES: [&str; 73] = [
+pub const NAMES: [&str; 74] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -392,4 +396,5 @@ pub const NAMES: [&str; 73] = [
     "AlertReached",
     "SetFilter",
     "RecordSourceId",
+    "History",
 ];

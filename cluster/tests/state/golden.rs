@@ -13,11 +13,12 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 17] = [
+const SINCE_0_2_0: [&str; 18] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
     "ExpectPurges",
+    "History",
     "PlaceHold",
     "RaiseLevel",
     "RecordMembers",

@@ -23,6 +23,7 @@ mod orders;
 mod overview;
 mod past;
 mod present;
+mod reclaim;
 mod restores;
 mod rewind;
 mod router;

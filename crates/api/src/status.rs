@@ -172,11 +172,10 @@ pub(crate) fn restorable(
     incarnation: Incarnation,
     oplog_range: Option<ContiguousRange>,
 ) -> Vec<Range> {
-    offered(
-        bases(state, id, record),
-        incarnation,
-        &undamaged(state, id, oplog_range),
-    )
+    let mut bases = bases(state, id, record);
+    // A store that lacks the oplog before a snapshot was set back, so it lacks that snapshot too.
+    bases.retain(|base| oplog_range.is_none_or(|range| base.at.ts <= range.tip.ts));
+    offered(bases, incarnation, &undamaged(state, id, oplog_range))
 }
 
 /// Counts only what can be restored from a snapshot. The recovery image may be replaced at any moment, and what depends

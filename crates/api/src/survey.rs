@@ -17,7 +17,7 @@ use headwater_backup::replica_set::live_status::AgentReport;
 use headwater_backup::restores::oplog_range;
 use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
-use headwater_cluster::{ReplicaSet, State};
+use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
 use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -287,7 +287,7 @@ impl StatusViews {
         }
     }
 
-    /// The conditions that hold even if no task works on the backup: stopped, and damage.
+    /// The conditions that hold even if no task works on the backup: stopped, damage, and a disagreement with a store.
     fn standing_conditions(&self, state: &State, id: &ReplicaSetId) -> Vec<Condition> {
         let has_left = member_of(state, id).is_some_and(|member| member.removed);
         let is_stopped = state.deployments.get(id.deployment()).is_none_or(|d| !d.active);
@@ -299,7 +299,12 @@ impl StatusViews {
             (false, true) => Some(alerts::stopped(state, id.deployment())),
             (false, false) => None,
         };
-        stopped.into_iter().chain(alerts::damage(state, id)).collect()
+        let disagreements = history::conditions(state).map(|(_, condition)| condition);
+        stopped
+            .into_iter()
+            .chain(alerts::damage(state, id))
+            .chain(disagreements)
+            .collect()
     }
 
     /// The status according to the control state and the stores.

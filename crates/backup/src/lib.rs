@@ -6,6 +6,7 @@
 pub mod base;
 pub mod catalog;
 pub mod copy;
+pub mod history;
 pub mod join;
 pub mod node;
 pub mod notifier;

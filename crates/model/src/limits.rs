@@ -233,6 +233,10 @@ pub const UPKEEP_INTERVALS_MAX: usize = 5;
 
 /// Second copies of one cluster. The leader reads every new block once for each.
 pub const COPIES_MAX: usize = 4;
+/// How often a leader writes a marker if it writes no catalog. A store that is set back by less may go unnoticed until a check.
+pub const MARKER_INTERVAL_SECONDS: u64 = 60;
+/// The markers of one store that the control state remembers. The store keeps three; the others failed, or arrive late.
+pub const MARKERS_REMEMBERED: usize = 16;
 /// How long the first store keeps expired snapshots and oplog for a copy: a weekend. Without a limit, a lost copy would fill it.
 pub const COPY_AWAITED_MS: i64 = 3 * 86_400_000;
 /// How long a copy keeps a kept or held snapshot that has vanished from the first store: a month, to restore it after a loss.

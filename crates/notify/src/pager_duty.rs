@@ -79,7 +79,7 @@ fn event(alert: &AlertView, key: &str) -> Value {
 fn severity(kind: &str) -> &'static str {
     match kind {
         // Backups are lost, or the data itself.
-        "damage" | "loss" => "critical",
+        "damage" | "history_differs" | "loss" => "critical",
         // Backups can be restored, but more slowly or with less certainty than they should.
         "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
         | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "channel_failing" => "warning",
@@ -191,6 +191,7 @@ mod tests {
             ("agent_down", "error"),
             ("node_down", "error"),
             ("damage", "critical"),
+            ("history_differs", "critical"),
             ("stopped", "warning"),
             ("proof_late", "warning"),
             ("loss", "critical"),

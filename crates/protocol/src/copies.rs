@@ -36,3 +36,23 @@ pub struct CopiedSet {
     /// Why the copy is behind, or what is damaged in it.
     pub problem: Option<String>,
 }
+
+/// Continues with a store whose history differs from that of the control state.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReclaimRequest {
+    /// The name of a second copy; the first store by default.
+    pub copy: Option<String>,
+    /// Whether a copy is taken although another cluster still writes to it.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The result of a [`ReclaimRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Reclaimed {
+    /// Whether the histories differed. Otherwise nothing was changed.
+    pub changed: bool,
+}

@@ -12,6 +12,7 @@ use headwater_protocol::admin::{
     RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery, Timeline,
 };
 use headwater_protocol::agent::{Accepted, Refusal};
+use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
@@ -59,6 +60,7 @@ fn schemas() -> Map<String, Value> {
             HoldRequest,
             TrashRestore,
             TrashPurge,
+            ReclaimRequest,
             ExpectedPurges,
             GroomRequest,
             CheckQuery,
@@ -96,6 +98,7 @@ fn schemas() -> Map<String, Value> {
             ScheduleView,
             HoldsView,
             TrashView,
+            Reclaimed,
             GroomView,
             CheckStatus,
             CheckView,

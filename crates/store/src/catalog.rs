@@ -101,16 +101,25 @@ fn seal<T: Serialize>(catalog: &T) -> Result<Bytes, StoreError> {
     )
 }
 
-/// Writes a catalog unless one of that name exists, then removes all but the newest [`KEPT`].
+/// Writes a catalog unless one of that name exists, then removes all but the newest [`KEPT`]. It fails if the store has a newer
+/// one, since readers would not use this one.
 pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catalog: &T) -> Result<Put, StoreError> {
     let put = objects.put_new(&name.key(), seal(catalog)?).await?;
-    tidied("old catalogs", remove_old(objects).await);
+    let names = list(objects).await?;
+    if let Some(newer) = names.first().filter(|newest| **newest > name) {
+        let detail = format!("it has the newer catalog {}", newer.key());
+        return Err(StoreError::refused(&name.key(), detail));
+    }
+    tidied(
+        "old catalogs",
+        remove(objects, names.get(KEPT..).unwrap_or_default()).await,
+    );
     Ok(put)
 }
 
-async fn remove_old(objects: &dyn Objects) -> Result<(), StoreError> {
-    for old in list(objects).await?.into_iter().skip(KEPT) {
-        objects.delete(&old.key()).await?;
+async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), StoreError> {
+    for name in names {
+        objects.delete(&name.key()).await?;
     }
     Ok(())
 }
@@ -127,11 +136,13 @@ mod tests {
     #[tokio::test]
     async fn a_later_recovery_comes_before_any_index_and_a_name_is_written_once() {
         let objects = MemoryObjects::default();
-        for (recoveries, index) in [(0, 9), (1, 2), (0, 10), (0, u64::MAX)] {
+        for (recoveries, index) in [(0, 9), (0, 10), (0, u64::MAX), (1, 2)] {
             let put = write(&objects, name(recoveries, index), &index).await.unwrap();
             assert_eq!(put, Put::Created);
         }
-        assert_eq!(write(&objects, name(0, 9), &7).await.unwrap(), Put::Exists);
+        assert_eq!(write(&objects, name(1, 2), &7).await.unwrap(), Put::Exists);
+        assert_eq!(read::<u64>(&objects, name(1, 2)).await.unwrap(), 2);
+        assert!(write(&objects, name(0, 9), &7).await.is_err(), "it is not the newest");
         let names = list(&objects).await.unwrap();
         assert_eq!(names, [name(1, 2), name(0, u64::MAX), name(0, 10), name(0, 9)]);
         assert_eq!(read::<u64>(&objects, name(0, 9)).await.unwrap(), 9);

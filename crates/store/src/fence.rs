@@ -44,6 +44,16 @@ impl Fence {
         Ok(Arc::new(fence))
     }
 
+    /// The highest epoch that has claimed the fence of `prefix`.
+    pub async fn highest(objects: &dyn Objects, prefix: &str) -> Result<Epoch, StoreError> {
+        let folder = format!("{prefix}fence/");
+        let listed = objects.list(&folder).await?;
+        let epochs = listed
+            .iter()
+            .filter_map(|object| u64::from_str_radix(object.key.strip_prefix(&folder)?, 16).ok());
+        Ok(Epoch(epochs.max().unwrap_or(0)))
+    }
+
     /// Writes this writer's record, unless there is one of a higher epoch.
     pub async fn write(&self) -> Result<(), StoreError> {
         self.check().await?;

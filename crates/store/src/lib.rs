@@ -24,6 +24,7 @@ pub mod fence;
 pub mod health;
 pub mod images;
 pub mod json_record;
+pub mod markers;
 pub mod memory_blocks;
 pub mod migration;
 pub mod objects;

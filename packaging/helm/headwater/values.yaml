@@ -82,6 +82,8 @@ recovery:
   # drill: a Job reports what a recovery would bring back, and changes nothing.
   # run: no daemon runs, and a Job creates a new cluster from the store. It locks the former cluster out for good.
   mode: none
+  # With mode run: take the store even if the former cluster still writes to it. Otherwise the Job then fails with code 5.
+  force: false
 
 # Objects of the Prometheus Operator, which must be installed.
 prometheus:

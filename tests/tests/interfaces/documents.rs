@@ -17,6 +17,7 @@ use headwater_protocol::agent::{
     StreamFault, SyncEnd,
 };
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
+use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckRequest, CheckStatus, CheckView, VerificationRequest,
@@ -226,6 +227,7 @@ pub fn all() -> Result<Vec<Document>> {
         answer("SourceChanged", &changed_sources()?),
         answer("PastLine", &past_lines()?),
         read::<TrashView>("Trash")?,
+        read::<Reclaimed>("Reclaimed")?,
         answer(
             "PollReplies",
             &[again::<PollReplies>(
@@ -264,6 +266,7 @@ pub fn all() -> Result<Vec<Document>> {
         request::<NamespaceFilter>("NamespaceFilter", &[filter()?], &[])?,
         sent::<TrashRestore>("TrashRestore")?,
         sent::<TrashPurge>("TrashPurge")?,
+        sent::<ReclaimRequest>("ReclaimRequest")?,
         request::<PollBatch>(
             "PollBatch",
             &[again::<PollBatch>(json!({ "polls": [["a/b", poll_requests()?[0]]] }))?],

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 79] = [
+pub const ROUTES: [(&str, &str, &str); 80] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -64,6 +64,7 @@ pub const ROUTES: [(&str, &str, &str); 79] = [
     ("GET /api/v1/deployments/{name}/holds", "", "Holds"),
     ("POST /api/v1/deployments/{name}/holds", "HoldRequest", "Holds"),
     ("DELETE /api/v1/deployments/{name}/holds/{number}", "", "Holds"),
+    ("POST /api/v1/store/reclaim", "ReclaimRequest", "Reclaimed"),
     ("GET /api/v1/trash", "", "Trash"),
     ("POST /api/v1/trash/{id}/restore", "TrashRestore", "TrashEntry"),
     ("POST /api/v1/trash/{id}/purge", "TrashPurge", "TrashEntry"),

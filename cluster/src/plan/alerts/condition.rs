@@ -2,6 +2,7 @@
 
 use headwater_model::BackupState;
 
+use crate::plan::history::HISTORY_DIFFERS;
 use crate::state::State;
 
 /// A condition that keeps a backup from being protected.
@@ -63,7 +64,7 @@ const BACKUP_PROBLEM: &str = "backup_problem";
 pub fn state_of(id: &str, kind: &str) -> Option<BackupState> {
     let cause = id.split(':').next()?;
     match kind {
-        "damage" => Some(BackupState::Damaged),
+        "damage" | HISTORY_DIFFERS => Some(BackupState::Damaged),
         "agent_down" => Some(BackupState::NoAgent),
         "stopped" => Some(BackupState::Stopped),
         "oplog_behind" => Some(BackupState::Behind),

@@ -7,6 +7,7 @@ use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
 use super::condition::Condition;
+use crate::plan::history::{self, HISTORY_DIFFERS};
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
 use crate::records::copies::{Reach, StoreCopy};
@@ -184,6 +185,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, inputs.leader_now_ms.unwrap_or(now_ms))),
     );
     found.extend(channel_failing(state, now_ms));
+    found.extend(history::conditions(state).map(|(subject, condition)| Trouble::of(subject, &condition)));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -192,9 +194,11 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         };
         if deployment.active && !left {
             if let Some(sight) = inputs.sets.get(set) {
-                // Stopped deployments and damaged objects are in the control state, and are reported above and below.
+                // Stopped deployments, disagreements and damaged objects are in the control state, and are reported from there.
                 let seen = sight.conditions.iter().filter(is_due);
-                let seen = seen.filter(|c| c.state != BackupState::Stopped && c.kind != "damage");
+                let seen = seen.filter(|c| {
+                    c.state != BackupState::Stopped && !["damage", HISTORY_DIFFERS].contains(&c.kind.as_str())
+                });
                 found.extend(seen.map(|condition| Trouble::of(set.to_string(), condition)));
                 found.extend(head_behind(set, sight, limits));
                 found.extend(clocks_differ(set, sight));

@@ -8,6 +8,8 @@ use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::Objects;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::base::eras::Eras;
 use crate::base::error::not_found;
@@ -40,6 +42,8 @@ pub struct NodeContext {
     pub readers: Readers,
     /// The temporary files that each deployment has.
     pub scratch_space: ScratchSpace,
+    /// When the last check began that found the control state and the store to share one history.
+    pub history_checked: Arc<Mutex<Option<Instant>>>,
 }
 
 impl NodeContext {
@@ -58,6 +62,7 @@ impl NodeContext {
             eras: Eras::default(),
             readers: Readers::default(),
             scratch_space: ScratchSpace::default(),
+            history_checked: Arc::default(),
         }
     }
 

@@ -39,6 +39,15 @@ pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, a
     submit(&ctx.control, command).await.map(drop)
 }
 
+/// Requests a check of every replica set, after the store may have lost objects.
+pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
+    for (set, _) in ctx.control.state().replica_sets.iter() {
+        if let Err(fault) = ask_check(ctx, set, kind.clone(), ctx.now_ms()).await {
+            tracing::warn!(%set, ?fault, "the backup is not verified; run `headwater verify data`");
+        }
+    }
+}
+
 /// The control state as it would be after a command. The command is not submitted.
 pub fn attempt(control: &Control, command: &Command) -> Result<State, Refusal> {
     let (state, response) = control.attempt(command).map_err(|e| refusal_of(&e))?;

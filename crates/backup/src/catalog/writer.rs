@@ -19,6 +19,8 @@ use tokio::time::Instant;
 use super::format::{Part, StoredCatalog, parted};
 use crate::base::context::NodeContext;
 use crate::base::encryption;
+use crate::history::first_store::FirstStoreHistory;
+use crate::history::is_disputed;
 
 /// How long recovery images may be newer than the catalog: a recovery finds the newest image by itself.
 const RECOVERY_IMAGES_WAIT: Duration = Duration::from_secs(30);
@@ -26,44 +28,56 @@ const RECOVERY_IMAGES_WAIT: Duration = Duration::from_secs(30);
 /// What this node wrote last, while it is the leader.
 #[derive(Default)]
 pub struct WrittenCatalog {
+    history: FirstStoreHistory,
     seen: Option<Arc<State>>,
     written: Option<(Catalog, Instant)>,
     sealed: BTreeMap<DeploymentName, (Vec<CatalogEntry>, Part)>,
 }
 
 impl WrittenCatalog {
-    /// Writes a catalog, if one is due.
+    /// Writes a marker and a catalog, as far as they are due.
     pub async fn update(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
         // The index is read first, so that the state is at least as new.
         let index = ctx.control.figures().applied;
         let state = ctx.control.state();
-        if state.cluster.is_empty()
-            || state.recovering
-            || self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &state))
-        {
+        if state.cluster.is_empty() || state.recovering {
             return Ok(());
         }
-        let now = Catalog::of(&state);
-        let due = match &self.written {
-            None => true,
-            Some((written, when)) => match now.since(written) {
-                Change::None => {
-                    self.seen = Some(state);
-                    return Ok(());
-                }
-                Change::RecoveryImages => when.elapsed() >= RECOVERY_IMAGES_WAIT,
-                Change::Much => true,
-            },
+        if is_disputed(&state) {
+            // The store may lack the last catalog.
+            (self.written, self.seen) = (None, None);
+            return self.history.tend(ctx, false).await.map(drop);
+        }
+        let due = self.due(&state);
+        let may_write = self.history.tend(ctx, due.is_some()).await?;
+        let Some(now) = due.filter(|_| may_write) else {
+            return Ok(());
         };
-        if !due {
-            return Ok(());
-        }
         let sealed = self.sealed_catalog(ctx, &now).await?;
         if write(ctx.objects.as_ref(), index, &sealed).await? {
             tracing::debug!(index, pieces = now.pieces.len(), "the catalog is written");
             (self.written, self.seen) = (Some((now, Instant::now())), Some(state));
         }
         Ok(())
+    }
+
+    /// The catalog of a state, if it is due.
+    fn due(&mut self, state: &Arc<State>) -> Option<Catalog> {
+        if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, state)) {
+            return None;
+        }
+        let now = Catalog::of(state);
+        let Some((written, when)) = &self.written else {
+            return Some(now);
+        };
+        match now.since(written) {
+            Change::None => {
+                self.seen = Some(state.clone());
+                None
+            }
+            Change::RecoveryImages => (when.elapsed() >= RECOVERY_IMAGES_WAIT).then_some(now),
+            Change::Much => Some(now),
+        }
     }
 
     /// The catalog with the parts of encrypted deployments sealed. If this node lacks a master key, the part that was

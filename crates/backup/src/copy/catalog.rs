@@ -1,4 +1,4 @@
-//! The claim and the catalog of a copy.
+//! The catalog of a copy.
 //!
 //! A new leader raises the fence, and then reads the catalog. Each writer checks the fence after it has written a catalog,
 //! and deletes only what that catalog has given up. So a successor knows of every deletion, however late it takes effect.
@@ -6,20 +6,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
-use headwater_cluster::codec::Version;
-use headwater_cluster::{Level, State};
+use headwater_cluster::Level;
+use headwater_cluster::catalog::{Catalog, Change};
 use headwater_model::{DeploymentName, Epoch, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::{ownership, release};
 
+use super::claim::dispute;
 use super::contents::Contents;
 use crate::base::context::NodeContext;
 use crate::base::encryption;
 use crate::base::needs::needs;
 use crate::catalog::format::{Part, StoredCatalog};
+use crate::history::Finding;
+use crate::history::marking::Marking;
 
 /// A copy that this leader writes.
 pub struct CopyCatalog {
@@ -29,17 +31,29 @@ pub struct CopyCatalog {
     /// The parts that are not decrypted yet. They pass into the next catalog as they are.
     sealed: BTreeMap<DeploymentName, Part>,
     fence: Arc<Fence>,
+    marking: Marking,
+    /// The recoveries in the name of the newest catalog, which a drill may have raised. Later names must sort after it.
+    recoveries: u64,
     attempts: u32,
     /// The newest catalog, if this leader knows which that is.
     written: Option<Catalog>,
 }
 
-fn rejected(why: &str) -> StoreError {
+/// An error after which the copy must be claimed again.
+pub(super) fn rejected(why: &str) -> StoreError {
     StoreError::refused(ownership::KEY, why)
 }
 
+/// A store without room for a marker may still have some for the catalog that gives up old backups.
+pub(super) fn unless_full(marked: Result<(), StoreError>) -> Result<(), StoreError> {
+    match marked {
+        Err(StoreError::Full(_)) => Ok(()),
+        marked => marked,
+    }
+}
+
 /// The newest catalog that is whole.
-async fn newest(objects: &dyn Objects) -> Result<Option<StoredCatalog>, StoreError> {
+pub(super) async fn newest(objects: &dyn Objects) -> Result<Option<StoredCatalog>, StoreError> {
     for name in catalog::list(objects).await? {
         match catalog::read(objects, name).await {
             Err(error @ StoreError::Damaged { .. }) => {
@@ -51,54 +65,21 @@ async fn newest(objects: &dyn Objects) -> Result<Option<StoredCatalog>, StoreErr
     Ok(None)
 }
 
-/// Whether the cluster was recovered from the one that wrote this catalog.
-fn succeeds(state: &State, stored: &StoredCatalog) -> bool {
-    let known = |directory| state.deployments.get(state.deployment_in(directory)?);
-    let has_key = |(directory, part): (_, &Part)| {
-        known(directory)
-            .and_then(|known| known.key.as_ref())
-            .is_some_and(|own| own.key == part.key.key)
-    };
-    let has_deployment = stored.plain.pieces.iter().any(|piece| match piece {
-        CatalogEntry::Deployment { name, deployment } => {
-            known(name).is_some_and(|own| own.created_ms == deployment.created_ms)
-        }
-        _ => false,
-    });
-    state.recoveries > stored.plain.recoveries && (has_deployment || stored.sealed.iter().any(has_key))
-}
-
-/// Claims the store, unless backups there would come to harm or their loss would go unnoticed.
-pub async fn claim(objects: &dyn Objects, state: &State, had_backups: bool) -> Result<(), StoreError> {
-    release::check(objects, Level::OWN.0, &Version::OWN.to_string()).await?;
-    let (own, stored) = (ownership::copy_of(&state.cluster), newest(objects).await?);
-    match (ownership::owner(objects).await?, stored) {
-        (None, None) if had_backups => Err(rejected(
-            "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
-        )),
-        (_, None) if !objects.list("rs/").await?.is_empty() => Err(rejected(
-            "the store has backups but no readable catalog: give the copy an empty store",
-        )),
-        (None, None) => ownership::write_owner(objects, &own).await,
-        (Some(claim), _) if claim == own => Ok(()),
-        (Some(claim), Some(stored)) if ownership::is_copy(&claim) && succeeds(state, &stored) => {
-            ownership::take_over(objects, &own).await
-        }
-        _ => Err(rejected(
-            "the store is not a copy of this cluster: give the copy an empty store",
-        )),
-    }
-}
-
 impl CopyCatalog {
     /// Fences the former writers of a copy that is claimed, and reads its catalog.
-    pub async fn open(objects: Arc<dyn Objects>, epoch: Epoch, level: Level) -> Result<CopyCatalog, StoreError> {
+    pub async fn open(
+        objects: Arc<dyn Objects>,
+        marking: Marking,
+        epoch: Epoch,
+        level: Level,
+    ) -> Result<CopyCatalog, StoreError> {
         let fence = Fence::claim(objects.clone(), "", epoch).await?;
         release::announce(objects.as_ref(), &needs(level)).await?;
         let (plain, sealed) = newest(objects.as_ref())
             .await?
             .map(|stored| (stored.plain, stored.sealed))
             .unwrap_or_default();
+        let names = catalog::list(objects.as_ref()).await?;
         let mut contents = Contents::default();
         contents.add(plain.pieces);
         Ok(CopyCatalog {
@@ -106,6 +87,8 @@ impl CopyCatalog {
             contents,
             sealed,
             fence,
+            marking,
+            recoveries: names.first().map_or(0, |name| name.recoveries),
             attempts: 0,
             written: None,
         })
@@ -140,7 +123,7 @@ impl CopyCatalog {
     }
 
     /// Fails with [`StoreError::Fenced`] or [`StoreError::Refused`] if the copy has another writer, or was emptied.
-    pub async fn check(&self, cluster: &str) -> Result<(), StoreError> {
+    async fn check_claim(&self, cluster: &str) -> Result<(), StoreError> {
         self.fence.check().await?;
         match ownership::owner(self.objects.as_ref()).await? == Some(ownership::copy_of(cluster)) {
             true => Ok(()),
@@ -148,6 +131,29 @@ impl CopyCatalog {
                 "the claim on the copy is gone, or another cluster has taken it over",
             )),
         }
+    }
+
+    /// Fails like [`Self::check_claim`], and if the copy has another history than the control state.
+    pub async fn check(&self, ctx: &NodeContext) -> Result<Finding, StoreError> {
+        self.check_claim(&ctx.control.state().cluster).await?;
+        let finding = self.marking.check(ctx, self.objects.as_ref()).await?;
+        match finding.difference {
+            Some(kind) => Err(dispute(ctx, &self.marking, kind).await),
+            None => Ok(finding),
+        }
+    }
+
+    async fn mark(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
+        let finding = self.check(ctx).await?;
+        self.marking.write(ctx, self.objects.as_ref(), &finding).await
+    }
+
+    /// Writes a marker if one is due. A full copy gets none, and its round must go on to make room.
+    pub async fn mark_if_due(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
+        if ctx.control.state().level < Level::FOURTH || !self.marking.is_due(self.objects.as_ref()).await? {
+            return Ok(());
+        }
+        unless_full(self.mark(ctx).await)
     }
 
     /// Writes a catalog if the contents have changed. Afterwards, what they do not name may be deleted.
@@ -166,12 +172,12 @@ impl CopyCatalog {
         // An attempt that fails may take effect later, so the next one must sort after it, as must those of a successor.
         (self.written, self.attempts) = (None, self.attempts + 1);
         let name = CatalogName {
-            recoveries: now.recoveries,
+            recoveries: now.recoveries.max(self.recoveries),
             index: self.fence.epoch().0 << 32 | u64::from(self.attempts),
         };
-        self.check(&now.cluster).await?;
+        unless_full(self.mark(ctx).await)?;
         catalog::write(self.objects.as_ref(), name, &stored).await?;
-        self.check(&now.cluster).await?;
+        self.check_claim(&now.cluster).await?;
         self.written = Some(now);
         Ok(())
     }

@@ -8,6 +8,7 @@
 
 mod blocks;
 mod catalog;
+mod claim;
 mod contents;
 mod jobs;
 mod oplog;
@@ -27,9 +28,11 @@ use headwater_store::ownership;
 use crate::base::context::NodeContext;
 use crate::base::copies::CopyTarget;
 use crate::base::work::{Fault, NextStep, Work};
+use crate::history;
+pub use claim::has_writer;
 use writer::{Running, Writer};
 
-/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work makes no request.
+/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only listens for a knock.
 const PAUSE: Duration = Duration::from_secs(5);
 
 async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
@@ -115,6 +118,12 @@ impl CopyWork {
 
     /// Runs a round while the job goes on.
     async fn round(&mut self, target: &CopyTarget) -> Result<(), StoreError> {
+        if !history::agrees(&self.ctx, Duration::MAX).await? {
+            // The copy would follow a control state that lacks holds and snapshots.
+            return Err(catalog::rejected(
+                "it is not written while the control state and the store differ in their history",
+            ));
+        }
         let writer = match &mut self.writer {
             Some(writer) => writer,
             none => none.insert(Writer::open(&self.ctx, target).await?),

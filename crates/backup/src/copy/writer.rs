@@ -13,7 +13,8 @@ use headwater_store::objects::{StoreError, tidied};
 use headwater_store::sealed::record;
 use tokio::time::Instant;
 
-use super::catalog::{CopyCatalog, claim};
+use super::catalog::CopyCatalog;
+use super::claim::claim;
 use super::contents::{Contents, Group};
 use super::jobs::{DAY_MS, Done, Job, unfenced};
 use super::oplog::{Oplogs, Transfer};
@@ -113,12 +114,7 @@ impl Writer {
             .get(&target.name)
             .map(|copy| copy.sets.clone())
             .unwrap_or_default();
-        claim(
-            objects.as_ref(),
-            &state,
-            known.values().any(|reach| reach.snapshots > 0),
-        )
-        .await?;
+        let marking = claim(ctx, target, known.values().any(|reach| reach.snapshots > 0)).await?;
         let progress = |(set, reach): (&ReplicaSetId, &Reach)| {
             (
                 set.clone(),
@@ -129,7 +125,7 @@ impl Writer {
             )
         };
         Ok(Writer {
-            catalog: CopyCatalog::open(objects, take_epoch(ctx).await?, state.level).await?,
+            catalog: CopyCatalog::open(objects, marking, take_epoch(ctx).await?, state.level).await?,
             ctx: ctx.clone(),
             target: target.clone(),
             sets: known.iter().map(progress).collect(),
@@ -164,6 +160,7 @@ impl Writer {
     pub async fn round(&mut self, is_free: bool) -> Result<Option<Running>, StoreError> {
         let (state, began_ms) = (self.ctx.control.state(), self.ctx.now_ms());
         let first = Contents::of_first(&state);
+        self.catalog.mark_if_due(&self.ctx).await?;
         let due = self.follow_due(&first).await?;
         // A repair is in the catalog before the oplog after it is offered.
         self.catalog.publish(&self.ctx, &first).await?;
@@ -223,7 +220,7 @@ impl Writer {
                 continue;
             }
             if !std::mem::replace(&mut is_checked, true) {
-                self.catalog.check(&self.ctx.control.state().cluster).await?;
+                self.catalog.check(&self.ctx).await?;
             }
             match self.follow(first, directory).await {
                 Ok(()) => due.extend(sets),

@@ -19,6 +19,7 @@ use crate::base::context::NodeContext;
 use crate::base::needs::needs;
 use crate::base::submit::submit;
 use crate::base::work::{Fault, NextStep, Work};
+use crate::history;
 
 /// How often the trash is checked. That takes the control state only.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -142,6 +143,9 @@ impl TrashWork {
         let Some((directory, remains)) = state.deletions.erasing.first_key_value() else {
             return Ok(CHECK_EVERY);
         };
+        if !history::agrees(&self.ctx, history::RECENT).await? {
+            return Ok(RETRY_AFTER);
+        }
         let eraser = self
             .eraser
             .get_or_insert_with(|| Eraser::new(directory.clone(), remains.clone()));

@@ -17,7 +17,7 @@ use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::{OplogStore, Walked};
 use headwater_store::repository::prefix;
 use headwater_store::sealed::{Keyring, SealedObjects, record};
-use headwater_store::{ownership, release};
+use headwater_store::{markers, ownership, release};
 use tokio::time::Instant;
 
 use crate::catalog::format::StoredCatalog;
@@ -278,26 +278,30 @@ fn described(name: &str, manifest: &[u8]) -> Result<FoundImage, String> {
 }
 
 /// Watches the store for `patience`, and returns the first object that another process writes meanwhile: then the
-/// cluster still runs. A cluster that has nothing to write is not noticed.
+/// cluster still runs. It knocks, so that a leader that has nothing to store writes too.
 pub async fn detect_running_cluster(
     objects: &dyn Objects,
     found: &StoreContents,
+    token: u64,
     patience: Duration,
 ) -> Result<Option<String>, StoreError> {
     let end = Instant::now() + patience;
     let before = volatile_objects(objects, found).await?;
-    while Instant::now() < end {
-        tokio::time::sleep(POLL_INTERVAL.min(end - Instant::now())).await;
-        if let Some(new) = volatile_objects(objects, found).await?.difference(&before).next() {
-            return Ok(Some(new.clone()));
+    let watch = async {
+        while Instant::now() < end {
+            tokio::time::sleep(POLL_INTERVAL.min(end - Instant::now())).await;
+            if let Some(new) = volatile_objects(objects, found).await?.difference(&before).next() {
+                return Ok(Some(new.clone()));
+            }
         }
-    }
-    Ok(None)
+        Ok(None)
+    };
+    markers::while_knocking(objects, token, watch).await
 }
 
 /// The names of the objects that a running cluster writes all the time.
 async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Result<BTreeSet<String>, StoreError> {
-    let mut folders = vec![catalog::FOLDER.to_owned()];
+    let mut folders = vec![catalog::FOLDER.to_owned(), markers::FOLDER.to_owned()];
     for (set, there) in &found.sets {
         folders.push(format!("{}fence/", prefix(set)));
         if let Some(newest) = there.incarnations.keys().next_back() {

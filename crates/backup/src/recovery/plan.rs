@@ -1,7 +1,7 @@
 //! Decides from the contents of a store how a new cluster begins. Pure.
 //!
 //! The newest catalog that is whole says what is protected. If it names something that the store does not have, that is
-//! left out and reported. If newer catalogs are damaged, or there is none, the images fill the gap. Every image whose
+//! left out and reported. If newer catalogs are damaged or were never written, the images fill the gap. Every image whose
 //! manifest says that it is consistent becomes a snapshot that is kept until a user decides. A deployment that no
 //! catalog names comes back stopped, and without a connection string.
 //!
@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories, placeholder_deployment};
+use headwater_cluster::history::EPOCH_GAP;
 use headwater_cluster::retention::Tier;
 use headwater_cluster::trash::Item;
 use headwater_cluster::{Deployment, ImageRef, NodeId, ReplicaSet, Snapshot};
@@ -19,9 +20,7 @@ use serde::Serialize;
 
 use super::damage;
 use super::look::{FoundImage, FoundIncarnation, FoundReplicaSet, StoreContents};
-
-/// How far new epochs begin above the highest one in the store, since the lost cluster may have used some that left no trace.
-const EPOCH_GAP: u64 = 1 << 20;
+use crate::replica_set::blocks::epoch_of;
 
 /// The result of planning a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,7 +125,14 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     let last_epoch = Epoch(epochs.fold(base.last_epoch, Epoch::max).0.saturating_add(EPOCH_GAP));
 
     let mut known = ParsedCatalog::of(&base);
-    if !exact {
+    // Daemons that disagree with their store write no catalog, and raise their epochs by this gap.
+    let images = found
+        .sets
+        .values()
+        .flat_map(|set| set.incarnations.values())
+        .flat_map(|contents| contents.images.keys());
+    let mut epochs = images.filter_map(|name| epoch_of(name));
+    if !exact || epochs.any(|epoch| epoch.0 > base.last_epoch.0.saturating_add(EPOCH_GAP)) {
         known.add_evidence(found, now_ms, &mut losses);
     }
     for (set, record) in &mut known.sets {

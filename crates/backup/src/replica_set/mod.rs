@@ -38,6 +38,7 @@ use tokio::time::Instant;
 use crate::base::context::NodeContext;
 use crate::base::encryption::{Location, Purpose};
 use crate::base::work::{Gauge, Progress};
+use crate::history;
 use crate::replica_set::live_status::LiveStatus;
 use crate::replica_set::looks::Looks;
 use crate::replica_set::sessions::Searches;
@@ -93,6 +94,7 @@ const COMMANDS_ARRIVE_WITHIN: Duration = Duration::from_secs(60);
 impl ReplicaSetContext {
     /// Opens the repository for writing under `epoch`. The store refuses writers with a lower epoch from then on.
     pub async fn open(ctx: NodeContext, id: ReplicaSetId, epoch: Epoch) -> Result<Arc<ReplicaSetContext>, StoreError> {
+        history::require_writable(&ctx).await?;
         let state = ctx.control.state();
         let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
         let condemned = condemned.unwrap_or_default();

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::base::oplog_gaps::{Gap, gaps};
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use crate::history;
 use crate::replica_set::ReplicaSetContext;
 use crate::restores::is_to_archive;
 
@@ -229,11 +230,15 @@ impl Work for RetentionWork {
         let now = Instant::now();
         // These read the control state only, so every step of the actor's timer can afford them.
         let (state, record) = self.set.record()?;
-        self.expire(&state, &record).await?;
+        if !history::is_disputed(&state) {
+            self.expire(&state, &record).await?;
+        }
         self.end_forgotten_archives(&state, &record).await?;
         if now >= self.oplog {
             self.oplog = now + self.set.ctx.tuning.maintenance_interval();
-            self.trim_oplog().await?;
+            if history::agrees(&self.set.ctx, history::RECENT).await? {
+                self.trim_oplog().await?;
+            }
         }
         Ok(NextStep::After(self.oplog - now))
     }

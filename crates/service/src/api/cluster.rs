@@ -1,7 +1,8 @@
-//! The nodes of the cluster.
+//! The nodes of the cluster, and its claim on its stores.
 
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::ClusterView;
+use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 
 use crate::access::Authorized;
 use crate::endpoint::{Answer, Endpoint, Query, delete, get, post};
@@ -15,6 +16,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         delete("/api/v1/cluster/nodes/{id}", Administer, "cluster remove", "Removes a node from the cluster permanently.", remove),
         post("/api/v1/cluster/nodes/{id}/drain", Administer, "cluster drain", "Moves all replica sets away from a node.", drain),
         post("/api/v1/cluster/nodes/{id}/add", Administer, "cluster add", "Lets a drained node own replica sets again.", add),
+        post("/api/v1/store/reclaim", Administer, "store reclaim", "Continues with a store that was set back, or takes a copy back from another cluster.", reclaim),
     ]
 }
 
@@ -53,4 +55,8 @@ async fn drain(request: Authorized) -> Answer<ClusterView> {
 
 async fn add(request: Authorized) -> Answer<ClusterView> {
     Ok(request.api.cluster.drain(request.number("id", "node")?, false).await?)
+}
+
+async fn reclaim(request: Authorized, wanted: ReclaimRequest) -> Answer<Reclaimed> {
+    Ok(request.api.cluster.reclaim(wanted).await?)
 }

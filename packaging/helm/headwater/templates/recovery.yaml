@@ -33,6 +33,9 @@ spec:
             - cluster
             - recover
             - {{ ternary "--yes" "--dry-run" $run }}
+            {{- if and $run .Values.recovery.force }}
+            - --force
+            {{- end }}
             {{- include "headwater.nodeArgs" . | nindent 12 }}
           env:
             - {name: HEADWATER_NET_ADVERTISE, value: "{{ $name }}-0.{{ $name }}-nodes:7480"}

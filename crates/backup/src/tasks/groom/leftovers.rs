@@ -4,15 +4,20 @@
 //! Images that this process wrote within the last minute, and whose outcome it does not know, are left alone: the
 //! command that publishes them may still arrive. Such a command may also wait in a leader's log while there is no
 //! majority, and be committed in the end. Therefore nothing is deleted before a later command was committed.
+//!
+//! A control state that was set back does not name the later snapshots either, so the history is checked after the listing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use headwater_cluster::history::{DisagreementKind, StoreName};
 use headwater_cluster::{State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
 
 use super::report_removed;
 use crate::base::work::Fault;
+use crate::history;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::epoch_of;
 
@@ -61,6 +66,13 @@ pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, Faul
     Ok(listed)
 }
 
+/// Whether an image was written after a disagreement with the store began, so that it is no snapshot of the other history.
+fn is_of_own_history(state: &State, name: &str) -> bool {
+    let disagreement = state.history.disagreement(&StoreName::First).zip(epoch_of(name));
+    disagreement
+        .is_some_and(|(found, epoch)| found.kind != DisagreementKind::OtherWriter && epoch > found.last_foreign_epoch)
+}
+
 /// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
 pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarnation>) -> Result<(), Fault> {
     {
@@ -77,7 +89,10 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
         };
         if !left_over()?.is_empty() {
             wait_for_raft_commit(set).await?;
-            for (incarnation, name) in left_over()? {
+            let agrees = history::agrees(&set.ctx, Duration::ZERO).await?;
+            let state = set.state()?;
+            let may_go = |(_, name): &ImageName| agrees || is_of_own_history(&state, name);
+            for (incarnation, name) in left_over()?.into_iter().filter(may_go) {
                 set.repository.images(incarnation).delete(&name).await?;
             }
         }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use crate::history;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::HeadOwner;
 use when::{Decision, GroomInputs};
@@ -120,6 +121,10 @@ impl GroomWork {
 
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
 pub(super) async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
+    if !history::agrees(&set.ctx, history::RECENT).await? {
+        // They stay condemned, so a later round deletes them.
+        return Ok(());
+    }
     set.repository.blocks().remove_condemned(packs).await?;
     report_removed(set, record, packs).await
 }

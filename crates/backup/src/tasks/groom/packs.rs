@@ -26,6 +26,7 @@ use super::leftovers::{known, listed};
 use super::report_removed;
 use crate::base::submit::submit;
 use crate::base::work::Fault;
+use crate::history::require_agreement;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest};
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
@@ -44,6 +45,7 @@ pub async fn groom(
     thresholds: Thresholds,
     report: &mut GroomReport,
 ) -> Result<(), Fault> {
+    require_agreement(&set.ctx).await?;
     let store = set.repository.blocks();
     let live_bytes = store.begin_live_scan();
     let mut live_bytes =
@@ -77,6 +79,7 @@ pub async fn groom(
     for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
         let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
         report.copied_bytes += live_bytes.condemn(&batch).await?;
+        require_agreement(&set.ctx).await?;
         let condemn = Command::CondemnPacks {
             set: set.id.clone(),
             epoch: record.epoch,

@@ -1,0 +1,70 @@
+//! Markers are issued, and disagreements with a store begin and end.
+
+use headwater_model::limits;
+
+use super::replica_sets::next_epoch;
+use crate::command::HistoryCommand;
+use crate::records::history::{StoreHistory, StoreName};
+use crate::records::response::{Answer, RefusalKind, Response};
+use crate::state::State;
+
+pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryCommand) -> Answer {
+    if let StoreName::Copy(name) = store
+        && !state.copies.contains_key(name)
+    {
+        return Err(Response::refused(
+            RefusalKind::NotFound,
+            format!("there is no copy {name}"),
+        ));
+    }
+    let history = &mut state.history;
+    let known = history.stores.entry(store.clone()).or_default();
+    let before = known.disagreement.clone();
+    match command {
+        HistoryCommand::Issue { token } if known.issued.values().any(|other| other == token) => {}
+        HistoryCommand::Issue { token } => {
+            history.last_marker = history.last_marker.saturating_add(1);
+            known.issued.insert(history.last_marker, *token);
+            if known.issued.len() > limits::MARKERS_REMEMBERED {
+                known.issued.pop_first();
+            }
+        }
+        HistoryCommand::Written { number } if known.issued.contains_key(number) => {
+            known.written = known.written.max(*number)
+        }
+        HistoryCommand::Written { .. } => {}
+        HistoryCommand::SetDisagreement(found) => {
+            known.disagreement.clone_from(found);
+            known.is_reclaimed &= found.is_some();
+            let foreign = found.as_ref().map(|found| found.last_foreign_epoch);
+            state.last_epoch = state.last_epoch.max(foreign.unwrap_or_default());
+        }
+        HistoryCommand::Reclaim => known.is_reclaimed = known.disagreement.is_some(),
+        HistoryCommand::Accept { last_marker, .. } if *last_marker <= known.accepted => {}
+        HistoryCommand::Accept {
+            last_marker,
+            last_epoch,
+        } => {
+            history.last_marker = history.last_marker.max(*last_marker);
+            *known = StoreHistory {
+                accepted: history.last_marker,
+                ..StoreHistory::default()
+            };
+            state.last_epoch = state.last_epoch.max(*last_epoch);
+        }
+    }
+    if *store == StoreName::First && state.history.disagreement(store) != before.as_ref() {
+        reopen_all(state);
+    }
+    Ok(Response::Done)
+}
+
+/// Owners remember which blocks and oplog the store has, and would rely on what is gone.
+fn reopen_all(state: &mut State) {
+    for set in state.replica_sets.keys().cloned().collect::<Vec<_>>() {
+        let epoch = next_epoch(state);
+        if let Some(record) = state.replica_sets.get_mut(&set) {
+            record.epoch = epoch;
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Continues with a store that was set back, and takes a copy back from another cluster.
+
+use std::time::Duration;
+
+use headwater_backup::base::error::not_found;
+use headwater_backup::base::submit::submit;
+use headwater_backup::copy::has_writer;
+use headwater_cluster::Command;
+use headwater_cluster::history::{DisagreementKind, HistoryCommand, StoreName, describe};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
+
+use crate::Cluster;
+
+/// The leader looks at each store every five seconds, and then needs a few requests.
+const RECLAIMED_WITHIN: Duration = Duration::from_secs(40);
+
+impl Cluster {
+    /// Asks the leader to continue with a store as it is, and waits until it has done that.
+    pub async fn reclaim(&self, request: ReclaimRequest) -> Result<Reclaimed, Refusal> {
+        let (ctx, state) = (&self.ctx, self.ctx.control.state());
+        let target = request.copy.as_ref().map(|name| {
+            let target = ctx.tuning.copies.iter().find(|copy| copy.name == *name);
+            target.ok_or_else(|| not_found("copy", name))
+        });
+        let (target, store) = (
+            target.transpose()?,
+            request.copy.map_or(StoreName::First, StoreName::Copy),
+        );
+        let Some(found) = state.history.disagreement(&store) else {
+            return Ok(Reclaimed { changed: false });
+        };
+        let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
+        match target {
+            _ if found.kind == DisagreementKind::StoreBehind => {}
+            // The groom would delete every snapshot that the control state does not know.
+            None => return conflict(describe(&state, &store, found.kind)),
+            Some(target) if !request.force && has_writer(ctx, target).await? => {
+                let name = &target.name;
+                return conflict(format!(
+                    "another cluster still writes to copy {name}, and nothing was changed: stop its daemons, or take the \
+                     copy from it with `headwater store reclaim --copy {name} --force`"
+                ));
+            }
+            Some(_) => {}
+        }
+        submit(&ctx.control, Command::History(store.clone(), HistoryCommand::Reclaim)).await?;
+        let mut states = ctx.control.watch();
+        let settled = states.wait_for(|state| state.history.disagreement(&store).is_none());
+        match tokio::time::timeout(RECLAIMED_WITHIN, settled).await {
+            Ok(Ok(_)) => Ok(Reclaimed { changed: true }),
+            _ => conflict(
+                "the leader cannot use that store yet, and keeps trying: `headwater status` shows why".to_owned(),
+            ),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Markers: small objects by which a cluster recognises its own history in a store.
+//!
+//! A marker is `markers/<cluster>-<number>-<token>`, with sixteen hexadecimal digits each for a counter and a random number. The
+//! control state records it before it is written, and again afterwards. So a marker that the control state does not know, or one
+//! that the store lacks, proves that one of them was set back or cloned. The name says all, so one listing suffices.
+//!
+//! The object `knock` asks whether a cluster still writes to the store: its leader answers with a new marker.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::objects::{Objects, StoreError, tidied};
+
+/// The directory of the markers.
+pub const FOLDER: &str = "markers/";
+const KNOCK: &str = "knock";
+/// A listing beside a write and a deletion may miss both objects, and still finds an earlier one.
+const KEPT: usize = 3;
+/// One more than a writer adds, so that a backlog shrinks, and a key without the right to delete makes few requests.
+const DELETED_AT_ONCE: usize = 2;
+/// How often a leader looks for a knock.
+pub const KNOCK_HEARD_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for the answer: a leader has two turns, and time for an election.
+pub const KNOCK_ANSWERED_WITHIN: Duration = Duration::from_secs(12);
+
+/// A marker.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Marker {
+    /// The cluster that wrote it.
+    pub cluster: String,
+    /// It rises with each marker of that cluster, in whichever store.
+    pub number: u64,
+    /// It differs between clones that reach the same number.
+    pub token: u64,
+}
+
+impl Marker {
+    fn key(&self) -> String {
+        format!("{FOLDER}{}-{:016x}-{:016x}", self.cluster, self.number, self.token)
+    }
+
+    fn parse(key: &str) -> Option<Marker> {
+        let (rest, token) = key.strip_prefix(FOLDER)?.rsplit_once('-')?;
+        let (cluster, number) = rest.rsplit_once('-')?;
+        Some(Marker {
+            cluster: cluster.to_owned(),
+            number: u64::from_str_radix(number, 16).ok()?,
+            token: u64::from_str_radix(token, 16).ok()?,
+        })
+    }
+}
+
+/// All markers, those of each cluster from the oldest to the newest.
+pub async fn list(objects: &dyn Objects) -> Result<Vec<Marker>, StoreError> {
+    let listed = objects.list(FOLDER).await?;
+    Ok(listed.iter().filter_map(|object| Marker::parse(&object.key)).collect())
+}
+
+/// Writes a marker, and then removes old ones of a listing, and those of former clusters.
+pub async fn write(objects: &dyn Objects, marker: &Marker, listed: &[Marker]) -> Result<(), StoreError> {
+    let text = Bytes::from_static(b"Headwater recognises its own history by the name of this object.\n");
+    objects.put_new(&marker.key(), text).await?;
+    let (own, former): (Vec<_>, Vec<_>) = listed.iter().partition(|other| other.cluster == marker.cluster);
+    let old = &own[..own.len().saturating_sub(KEPT - 1)];
+    for other in old.iter().chain(&former).take(DELETED_AT_ONCE) {
+        tidied("an old marker", objects.delete(&other.key()).await);
+    }
+    Ok(())
+}
+
+/// The token of the last knock.
+pub async fn last_knock(objects: &dyn Objects) -> Result<Option<Bytes>, StoreError> {
+    match objects.get(KNOCK).await {
+        Err(StoreError::NotFound(_)) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Knocks, and runs `watch` meanwhile. Without the knock, it still sees a cluster that has other things to write.
+pub async fn while_knocking<T>(objects: &dyn Objects, token: u64, watch: impl Future<Output = T>) -> T {
+    if let Err(error) = objects.put(KNOCK, format!("{token:016x}\n").into()).await {
+        tracing::warn!(%error, "cannot ask whether another cluster writes to the store");
+    }
+    let seen = watch.await;
+    tidied("the knock", objects.delete(KNOCK).await);
+    seen
+}
+
+/// Whether any leader answers a knock within `patience`.
+pub async fn has_writer(objects: &dyn Objects, token: u64, patience: Duration) -> Result<bool, StoreError> {
+    let before = list(objects).await?;
+    let watch = async {
+        let end = tokio::time::Instant::now() + patience;
+        while tokio::time::Instant::now() < end {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            if list(objects).await?.iter().any(|marker| !before.contains(marker)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    };
+    while_knocking(objects, token, watch).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::memory::MemoryObjects;
+
+    fn marker(cluster: &str, number: u64) -> Marker {
+        Marker {
+            cluster: cluster.to_owned(),
+            number,
+            token: u64::MAX - number,
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_newest_markers_of_the_writer_stay() {
+        let objects = MemoryObjects::default();
+        for (cluster, number) in (1..=5).map(|n| ("former", n)).chain((1..=20).map(|n| ("own", n))) {
+            let listed = list(&objects).await.unwrap();
+            write(&objects, &marker(cluster, number), &listed).await.unwrap();
+        }
+        assert_eq!(list(&objects).await.unwrap(), [18, 19, 20].map(|n| marker("own", n)));
+    }
+}
