@@ -48,6 +48,7 @@ pub mod process;
 pub mod rare_moments;
 pub mod run;
 pub mod scenario;
+pub mod set_back;
 pub mod settings;
 pub mod store;
 pub mod store_drill;

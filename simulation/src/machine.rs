@@ -185,13 +185,23 @@ impl Machine {
         if self.boots == 2 {
             self.yesterday = Some(self.disk.durable());
         } else if let Some(yesterday) = &self.yesterday {
-            let old = MemoryDisk::new();
-            let kv = old.open();
-            let puts = yesterday.iter().map(|(key, value)| Op::put(key.clone(), value.clone()));
-            // These writes go to memory and cannot fail.
-            let _ = kv.write(puts.collect());
-            let _ = kv.flush().now_or_never();
-            self.disk = old;
+            self.disk = disk_with(yesterday);
         }
     }
+
+    /// Replaces the disk by a copy of this or another one. The machine must be off.
+    pub fn set_disk(&mut self, contents: &BTreeMap<Vec<u8>, Vec<u8>>) {
+        self.disk = disk_with(contents);
+        self.disks += 1;
+    }
+}
+
+fn disk_with(contents: &BTreeMap<Vec<u8>, Vec<u8>>) -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    let kv = disk.open();
+    let puts = contents.iter().map(|(key, value)| Op::put(key.clone(), value.clone()));
+    // These writes go to memory and cannot fail.
+    let _ = kv.write(puts.collect());
+    let _ = kv.flush().now_or_never();
+    disk
 }

@@ -94,6 +94,9 @@ struct Flags {
     /// The owner and the streaming agent are lost, and others must continue within seconds
     #[arg(long, group = "story")]
     failover: bool,
+    /// One daemon, all daemons, the store or the copy is set back, or a clone runs beside the cluster
+    #[arg(long, group = "story")]
+    set_back: bool,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -147,6 +150,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.optional_actors, Drill::OptionalActors),
         (flags.uploads, Drill::Uploads),
         (flags.failover, Drill::Failover),
+        (flags.set_back, Drill::SetBack),
     ];
     Arguments {
         from: seeds.start,
@@ -185,6 +189,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::RareMoments) => " --rare-moments",
         Some(Drill::OptionalActors) => " --optional-actors",
         Some(Drill::Failover) => " --failover",
+        Some(Drill::SetBack) => " --set-back",
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

@@ -21,7 +21,7 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, failover, members, mutants_active,
-    optional_actors, rare_moments, store_drill, time, trace, trash, user_actions,
+    optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -64,6 +64,8 @@ pub enum Drill {
     OptionalActors,
     /// See [`failover`].
     Failover,
+    /// See [`set_back`].
+    SetBack,
 }
 
 /// The result of a run.
@@ -169,6 +171,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
+        Some(Drill::SetBack) => set_back::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -189,6 +192,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
         Some(Drill::Failover) => failover::drill(&world).await,
+        Some(Drill::SetBack) => set_back::drill(&world).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

@@ -142,6 +142,18 @@ impl Store {
         self.objects.clone()
     }
 
+    /// Replaces all objects at once, by those of an earlier state or of another store.
+    pub async fn set_contents(&self, contents: &BTreeMap<String, Bytes>) -> Result<(), StoreError> {
+        self.lock().late.clear();
+        for key in self.objects.contents().keys() {
+            self.objects.delete(key).await?;
+        }
+        for (key, bytes) in contents {
+            self.objects.put(key, bytes.clone()).await?;
+        }
+        Ok(())
+    }
+
     /// For a while, no call is answered.
     pub fn outage(&self, span: Duration) {
         trace::mark("store: outage");

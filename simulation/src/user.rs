@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::{AddDeployment, At, Destination, RestoreOrder, RestoreRequest};
+use headwater_protocol::copies::ReclaimRequest;
 use headwater_protocol::integrity::{CheckRequest, VerificationRequest};
 use headwater_protocol::retention::{GroomRequest, ScheduleChange, SnapshotChange};
 use headwater_protocol::trash::TrashRestore;
@@ -57,6 +58,8 @@ pub enum UserRequest {
     Drain(u64, bool),
     /// Removes a node.
     Remove(u64),
+    /// Continues with the first store or a copy as it is.
+    Reclaim(ReclaimRequest),
     /// Restores a replica set into an archive.
     Restore(DeploymentName, Option<String>, At),
 }
@@ -94,6 +97,7 @@ impl UserRequest {
             UserRequest::Drain(id, true) => order(node(id, "/drain")),
             UserRequest::Drain(id, false) => order(node(id, "/add")),
             UserRequest::Remove(id) => delete(node(id, "")),
+            UserRequest::Reclaim(request) => post("/api/v1/store/reclaim".to_owned(), request),
             UserRequest::Restore(name, set, at) => post(one(name, "/restores"), &archive(set.clone(), at.clone())),
         }
     }

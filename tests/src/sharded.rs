@@ -96,6 +96,11 @@ impl Cluster {
         self.mongos.as_ref().map_or_else(|| self.config.uri(), Mongos::uri)
     }
 
+    /// The port of the mongos.
+    pub fn mongos_port(&self) -> Result<u16> {
+        Ok(self.mongos.as_ref().context("the cluster has no mongos")?.port())
+    }
+
     /// The config servers.
     pub fn config(&self) -> &ReplicaSet {
         &self.config

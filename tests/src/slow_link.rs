@@ -47,6 +47,11 @@ impl SlowLink {
         Ok(SlowLink { address, listening })
     }
 
+    /// Where it listens, as `HOST:PORT`.
+    pub fn address(&self) -> String {
+        self.address.to_string()
+    }
+
     /// The connection string of the server behind the proxy.
     pub fn uri(&self) -> String {
         format!("mongodb://{}/?directConnection=true", self.address)

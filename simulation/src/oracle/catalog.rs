@@ -105,6 +105,11 @@ impl Catalog {
         self.may_vanish.insert(snapshot);
     }
 
+    /// Forgets the states so far.
+    pub fn forget_states(&mut self) {
+        (self.last_epoch, self.sets, self.complete) = Default::default();
+    }
+
     /// Judges the control state of a daemon. States of one daemon must come in their order.
     pub fn state(&mut self, daemon: u64, state: &State, store: &Store) -> Result<(), StateRegression> {
         let before = self.last_epoch.insert(daemon, state.last_epoch).unwrap_or_default();

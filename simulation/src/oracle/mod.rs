@@ -9,6 +9,7 @@ pub mod catalog;
 pub mod chain;
 pub mod checkpoint;
 pub mod consistency;
+pub mod history;
 pub mod holds;
 pub mod integrity;
 pub mod level;
@@ -42,7 +43,7 @@ pub struct Invariant {
 }
 
 /// Every invariant that is checked.
-pub const INDEX: [Invariant; 25] = [
+pub const INDEX: [Invariant; 26] = [
     Invariant {
         name: "shown as protected means protected",
         reason: "a user who sees a healthy status must not learn at a restore that nothing was backed up",
@@ -136,6 +137,10 @@ pub const INDEX: [Invariant; 25] = [
         reason: "after a false alert about a loss, users ignore the next one",
     },
     Invariant {
+        name: "only another history is reported as one",
+        reason: "a false report stops all deletions, and asks for a recovery that nobody needs",
+    },
+    Invariant {
         name: "everything converges",
         reason: "when faults end the backup must catch up without help",
     },
@@ -178,6 +183,9 @@ pub enum Violation {
     /// A hold has no cause: see [`holds`].
     #[error(transparent)]
     Hold(#[from] holds::SpuriousHold),
+    /// A disagreement has no cause: see [`history`].
+    #[error(transparent)]
+    History(#[from] history::FalseDisagreement),
     /// A backup is shown as better than it is: see [`shown`].
     #[error(transparent)]
     Shown(#[from] shown::OverstatedStatus),
@@ -228,6 +236,7 @@ struct Inner {
     shown: shown::Shown,
     slices: limits::Slices,
     has_diverged: bool,
+    has_two_histories: bool,
     violation: Option<Violation>,
 }
 
@@ -243,6 +252,7 @@ impl Oracle {
                 shown: shown::Shown::default(),
                 slices: limits::Slices::default(),
                 has_diverged: false,
+                has_two_histories: false,
                 violation: None,
             })),
             store,
@@ -329,6 +339,13 @@ impl Oracle {
         self.judge(|inner, _| inner.checkpoints.state(daemon, state));
         self.judge(|_, _| limits::state(state));
         self.judge(|inner, _| {
+            if inner.has_two_histories {
+                Ok(())
+            } else {
+                history::state(state)
+            }
+        });
+        self.judge(|inner, _| {
             if inner.has_diverged {
                 Ok(())
             } else {
@@ -340,6 +357,27 @@ impl Oracle {
     /// Records that the source differs from its oplog from now on.
     pub fn expect_divergence(&self) {
         self.inner.borrow_mut().has_diverged = true;
+    }
+
+    /// Records that a copy was set back, or that this world is a clone.
+    pub fn expect_two_histories(&self) {
+        self.inner.borrow_mut().has_two_histories = true;
+    }
+
+    /// Records that the store was set back, with the oplog that it had acknowledged since.
+    pub fn store_was_set_back(&self) {
+        self.expect_two_histories();
+        let mut inner = self.inner.borrow_mut();
+        (inner.acknowledged, inner.applied) = Default::default();
+    }
+
+    /// Records that all daemons were set back, with all that they had committed since.
+    pub fn daemons_were_set_back(&self) {
+        self.expect_two_histories();
+        self.promised.forget();
+        let mut inner = self.inner.borrow_mut();
+        inner.catalog.forget_states();
+        inner.applied = Default::default();
     }
 
     /// Judges what daemons with feature level 1 receive.

@@ -125,6 +125,15 @@ impl DurableState {
         }
     }
 
+    /// Forgets all promises, because the drill has set the disks back. A promise that was already broken stays broken.
+    pub fn forget(&self) {
+        let mut known = lock(&self.0);
+        *known = Known {
+            broken: known.broken.take(),
+            ..Known::default()
+        };
+    }
+
     /// The first broken promise.
     pub fn broken(&self) -> Option<Broken> {
         lock(&self.0).broken.clone()

@@ -12,7 +12,7 @@ use crate::setup::shop::{
     self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
 };
 
-fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {
+pub fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {
     headwater.with_env(
         "HEADWATER_STORE_COPIES",
         &format!("[{{name: vault, uri: '{uri}', interval: 1s{options}}}]"),
@@ -20,7 +20,7 @@ fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {
 }
 
 /// Waits until the status shows that the copy has this position of every replica set, and so many snapshots.
-async fn until_copied(headwater: &Headwater, at: &str, snapshots: u64) -> Result<()> {
+pub async fn until_copied(headwater: &Headwater, at: &str, snapshots: u64) -> Result<()> {
     let (t, i) = at.split_once(',').context("no position")?;
     let has_it = |set: &Value| {
         let to = &set["restorable_to"];

@@ -9,6 +9,7 @@ mod dbpath;
 mod encryption;
 mod failover;
 mod filters;
+mod identity;
 mod initial_sync;
 mod integrity;
 mod notifications;

@@ -1,0 +1,274 @@
+//! The drill of two histories: the directory of one daemon or of all, the store or the copy returns to an earlier state, or a clone
+//! of cluster and store runs beside the original. No snapshot that a store still had may be deleted, the oplog must be stored
+//! meanwhile, and a lasting disagreement must reach a channel.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_cluster::history::HISTORY_DIFFERS;
+use headwater_model::{BackupState, SnapshotId, Ts};
+use headwater_protocol::admin::{Status, Timeline};
+use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
+use headwater_protocol::integrity::AlertEvent;
+use headwater_protocol::retention::GroomRequest;
+use headwater_store::backend::memory::MemoryObjects;
+use rand::Rng;
+use rand::rngs::StdRng;
+use tokio::time::{Instant, sleep};
+
+use crate::drill::newest;
+use crate::machine::{Machine, Upgrade};
+use crate::names::deployment;
+use crate::oracle::{Oracle, Violation};
+use crate::parts::Parts;
+use crate::scenario::Draw;
+use crate::store::Store;
+use crate::store_drill::{self, failed};
+use crate::time::Clock;
+use crate::user::UserRequest;
+use crate::world::World;
+use crate::{copy, trace, user_actions};
+
+/// Enough for a catalog, a transfer to the copy, and a round of retention and of the groom.
+const SETTLES: Duration = Duration::from_secs(40);
+/// How long the status may take to show what is expected.
+const SHOWN_WITHIN: Duration = Duration::from_secs(300);
+/// The machine of the clone. The one after it reads stores.
+const CLONE: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    OneDaemon,
+    AllDaemons,
+    Store,
+    Copy,
+    Clone,
+    /// The daemons keep running, so they continue the oplog after the part that is gone.
+    StoreInUse,
+}
+
+fn fault_of(draw: &Draw) -> Fault {
+    [
+        Fault::OneDaemon,
+        Fault::AllDaemons,
+        Fault::Store,
+        Fault::Copy,
+        Fault::Clone,
+        Fault::StoreInUse,
+    ][(draw.seed % 6) as usize]
+}
+
+/// Sets up one quiet replica set that keeps all snapshots, with a copy and the channels.
+pub fn adapt(draw: &mut Draw) {
+    store_drill::adapt(draw);
+    (draw.has_channels, draw.has_copy, draw.workload.rate) = (true, true, 2);
+    draw.daemons = match fault_of(draw) {
+        Fault::OneDaemon => 3,
+        Fault::Clone => 1,
+        _ => draw.daemons.min(3),
+    };
+}
+
+/// What a snapshot of every volume has.
+struct Volumes {
+    disks: Vec<BTreeMap<Vec<u8>, Vec<u8>>>,
+    store: BTreeMap<String, Bytes>,
+    copy: BTreeMap<String, Bytes>,
+}
+
+impl Volumes {
+    fn of(world: &World, copy: &Store) -> Volumes {
+        Volumes {
+            disks: world
+                .daemons
+                .iter()
+                .map(|daemon| daemon.borrow().disk.durable())
+                .collect(),
+            store: world.parts.oracle.store().bare().contents(),
+            copy: copy.bare().contents(),
+        }
+    }
+}
+
+async fn until(world: &World, what: &str, is_shown: impl Fn(&Status) -> bool) -> Result<(), Violation> {
+    let began = Instant::now();
+    loop {
+        let status = user_actions::status(world, 0).await;
+        if status.as_ref().is_some_and(&is_shown) {
+            return Ok(());
+        }
+        if began.elapsed() > SHOWN_WITHIN {
+            return Err(failed(format!("the status does not show {what}: {status:?}")));
+        }
+        sleep(Duration::from_secs(2)).await;
+    }
+}
+
+fn is_protected(status: &Status) -> bool {
+    status
+        .deployments
+        .iter()
+        .all(|deployment| deployment.state == BackupState::Protected)
+}
+
+async fn until_copied(world: &World, at: Ts) -> Result<(), Violation> {
+    let is_copied = |status: &Status| {
+        let mut copied = status.copies.iter().flat_map(|copy| &copy.replica_sets).peekable();
+        copied.peek().is_some()
+            && copied.all(|set| set.restorable_to.map(Ts::from) >= Some(at) && set.problem.is_none())
+    };
+    until(world, "that the copy is current", is_copied).await
+}
+
+/// Takes a snapshot, asks for a groom, and lets both settle.
+async fn work(world: &World) -> Result<SnapshotId, Violation> {
+    let name = deployment().ok_or_else(|| failed("there is no deployment"))?;
+    for _ in 0..SHOWN_WITHIN.as_secs() {
+        if let Some(snapshot) = user_actions::snapshot(world, 0).await {
+            user_actions::ask(world, 0, UserRequest::Groom(name, GroomRequest { dry_run: false })).await;
+            sleep(SETTLES).await;
+            return Ok(snapshot.id);
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    Err(failed("no snapshot can be taken"))
+}
+
+/// Requires that a recovery from a store has these snapshots and loses nothing, and that its restores equal the source.
+async fn has_snapshots(world: &World, store: &Store, wanted: &[SnapshotId]) -> Result<(), Violation> {
+    let saved = (Vec::new(), MemoryObjects::holding(store.bare().contents()));
+    lists(copy::judge(world, saved).await?, wanted)
+}
+
+fn lists(timeline: Option<Timeline>, wanted: &[SnapshotId]) -> Result<(), Violation> {
+    let found = timeline.map(|timeline| timeline.snapshots).unwrap_or_default();
+    match wanted
+        .iter()
+        .find(|id| !found.iter().any(|one| one.id == **id && one.complete))
+    {
+        Some(id) => Err(failed(format!("snapshot {id} was deleted before its date"))),
+        None => Ok(()),
+    }
+}
+
+fn set_back_daemons(world: &World, earlier: &Volumes, only: Option<usize>, rng: &mut StdRng) {
+    for (number, daemon) in world.daemons.iter().enumerate() {
+        if only.is_none_or(|only| only == number) {
+            let mut daemon = daemon.borrow_mut();
+            daemon.kill(rng.r#gen());
+            daemon.set_disk(&earlier.disks[number]);
+        }
+    }
+}
+
+/// Starts a daemon on copies of the first daemon's disk and of the store, with the same second copy.
+async fn start_clone(world: &World, volumes: &Volumes) -> Result<Machine, Violation> {
+    let parts = &world.parts;
+    let store = Store::new(parts.seed_of("clone", 0), parts.draw.store);
+    store.heal();
+    store.set_contents(&volumes.store).await.map_err(failed)?;
+    let oracle = Oracle::new(store, parts.oracle.sets().to_vec());
+    oracle.expect_two_histories();
+    let mut clone = Machine::new(CLONE, Clock::new(0, 0), parts.draw.tuning(), Upgrade::default());
+    clone.set_disk(&volumes.disks[0]);
+    clone.boot(&Parts {
+        oracle,
+        ..parts.clone()
+    });
+    Ok(clone)
+}
+
+/// Runs the drill.
+pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+    let (parts, fault, mut rng) = (&world.parts, fault_of(&world.parts.draw), world.parts.rng("set back"));
+    let (Some(copy), Some(pager), Some((_, source))) = (&parts.copy, &parts.pager, parts.sets().pop()) else {
+        return Err(failed("the world lacks its copy, its channel or its source"));
+    };
+    let store = parts.oracle.store();
+    store_drill::protect(world).await?;
+    let before = [work(world).await?];
+    until_copied(world, newest(&source)).await?;
+    let earlier = Volumes::of(world, copy);
+    let all = [before[0].clone(), work(world).await?];
+    until_copied(world, newest(&source)).await?;
+    let copied = copy.bare().contents();
+
+    trace::line(&format!("set back: {fault:?}"));
+    let (some_daemon, mut clone) = (rng.gen_range(0..world.daemons.len()), None);
+    match fault {
+        Fault::OneDaemon => set_back_daemons(world, &earlier, Some(some_daemon), &mut rng),
+        Fault::AllDaemons => {
+            set_back_daemons(world, &earlier, None, &mut rng);
+            parts.oracle.daemons_were_set_back();
+        }
+        Fault::Store | Fault::StoreInUse => {
+            for daemon in world.daemons.iter().filter(|_| fault == Fault::Store) {
+                daemon.borrow_mut().kill(rng.r#gen());
+            }
+            parts.oracle.store_was_set_back();
+            store.set_contents(&earlier.store).await.map_err(failed)?;
+        }
+        Fault::Copy => {
+            parts.oracle.expect_two_histories();
+            copy.set_contents(&earlier.copy).await.map_err(failed)?;
+        }
+        // It knows every marker that the original has written so far.
+        Fault::Clone => clone = Some(start_clone(world, &Volumes::of(world, copy)).await?),
+    }
+    world.heal();
+    world.faults.set(true);
+    if fault == Fault::OneDaemon {
+        // The others must have brought it up to date, since a majority needs it now.
+        sleep(SETTLES).await;
+        let other = &world.daemons[if some_daemon == 1 { 2 } else { 1 }];
+        other.borrow_mut().kill(rng.r#gen());
+    } else {
+        pager.until(AlertEvent::Begin, HISTORY_DIFFERS).await?;
+        let daemon = world.daemons[some_daemon].clone();
+        World::bounce_daemon(daemon, parts.clone(), rng.r#gen(), Duration::from_secs(5)).await;
+    }
+    let meanwhile = work(world).await?;
+    let (now, is_disputed) = (newest(&source), !matches!(fault, Fault::OneDaemon | Fault::Clone));
+    let goes_on = |status: &Status| {
+        let mut tips = status.replica_sets.iter().map(|set| set.tip.map(Ts::from));
+        tips.all(|tip| tip >= Some(now)) && is_protected(status) != is_disputed
+    };
+    until(world, "that the oplog is stored, in the right state", goes_on).await?;
+    if let Some(clone) = &mut clone {
+        clone.kill(0);
+    }
+    if fault == Fault::AllDaemons {
+        has_snapshots(world, copy, &all).await?;
+        return has_snapshots(world, store, &all).await;
+    }
+
+    if is_disputed {
+        let request = ReclaimRequest {
+            copy: (fault == Fault::Copy).then(|| "vault".to_owned()),
+            force: false,
+        };
+        let done = user_actions::ask_for::<Reclaimed>(world, 0, UserRequest::Reclaim(request)).await;
+        done.ok_or_else(|| failed("the store is not reclaimed"))?;
+        pager.until(AlertEvent::End, HISTORY_DIFFERS).await?;
+    }
+    let last = work(world).await?;
+    if fault == Fault::StoreInUse {
+        // The head may refer to blocks that neither store has, so the backup needs a new initial sync.
+        let is_damaged = |status: &Status| status.deployments.iter().all(|one| one.state == BackupState::Damaged);
+        until(world, "the hole in the oplog", is_damaged).await?;
+        let kept = copy.bare().contents();
+        let mut images = copied.keys().filter(|key| key.contains("/images/"));
+        if let Some(key) = images.find(|key| !kept.contains_key(*key)) {
+            return Err(failed(format!("{key} was deleted from the copy before its date")));
+        }
+        return lists(user_actions::timeline(world, 0).await, &all);
+    }
+    until_copied(world, now).await?;
+    sleep(SETTLES).await;
+    let all = [&all[..], &[meanwhile, last]].concat();
+    has_snapshots(world, copy, &all).await?;
+    until(world, "that the store is whole again", is_protected).await?;
+    has_snapshots(world, store, &all).await
+}
