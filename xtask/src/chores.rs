@@ -33,15 +33,12 @@ pub fn harness<'a>(profile: &'a str, task: &'a str, arguments: &[&'a str]) -> Re
     Ok(built(profile, "harness", &[&[task], arguments].concat()))
 }
 
-/// Runs a step while `install` downloads what the next one needs, since the one waits for the processor and the other for
-/// the network.
-pub fn while_installing(step: Step<'_>, install: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+/// Runs two chores at once, of which one mostly waits, as for a download.
+pub fn side_by_side(one: impl FnOnce() -> Result<()>, other: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     std::thread::scope(|scope| {
-        let installing = scope.spawn(install);
-        step.run()?;
-        installing
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let other = scope.spawn(other);
+        one()?;
+        other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::Result;
 use xtask::mongod;
 
-use crate::chores::{build, built, while_installing};
+use crate::chores::{build, built, side_by_side};
 
 /// Compiles the demo while MongoDB is downloaded, runs it, and prints how long each step took.
 #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
@@ -13,7 +13,10 @@ pub fn run() -> Result<()> {
     let began = Instant::now();
     // The files of incremental compilation only pay off in a second build, which a newcomer does not wait for.
     let compile = build("dev", &["headwater", "demo"]).with("CARGO_INCREMENTAL", "0");
-    while_installing(compile, || mongod::install(&mongod::default_release()).map(drop))?;
+    side_by_side(
+        || compile.run(),
+        || mongod::install(&mongod::default_release()).map(drop),
+    )?;
     let compiled = began.elapsed();
     built("dev", "demo", &[]).run()?;
     let ran = began.elapsed() - compiled;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use xtask::{mongod, tools};
 
-use crate::chores::{Step, cargo, plugin, while_installing, workspace};
+use crate::chores::{Step, cargo, plugin, side_by_side, workspace};
 
 /// The tests that read the driver specifications, which are not part of this project.
 const OF_SPECIFICATIONS: &str = "test(/(^|::)specification::/)";
@@ -44,9 +44,12 @@ pub fn run(tiers: &[Tier]) -> Result<()> {
         }
     }
     if second {
-        crate::api::schemas().run()?;
-        cargo(&["test", "--workspace", "--doc"]).run()?;
-        crate::console::test(false)?;
+        // The browser leaves half of the processor idle.
+        let schemas_and_docs = || {
+            crate::api::schemas().run()?;
+            cargo(&["test", "--workspace", "--doc"]).run()
+        };
+        side_by_side(|| crate::console::test(false), schemas_and_docs)?;
     }
     if tiers.contains(&Tier::Matrix) {
         crate::matrix::run(&[])?;
@@ -59,7 +62,7 @@ pub fn prepare(tiers: &[Tier]) -> Result<()> {
     // The same packages are selected as for the tests, so that dependencies are compiled only once. No test runs the examples,
     // but the gate lints what it builds.
     let build = cargo(&["build", "--workspace", "--bins", "--tests", "--examples"]);
-    while_installing(build, || install(tiers))
+    side_by_side(|| build.run(), || install(tiers))
 }
 
 /// Tests install what they need by themselves, but downloads would count towards their timeouts.
