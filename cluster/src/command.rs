@@ -640,6 +640,9 @@ pub enum Command {
     SetFilter {
         name: DeploymentName,
         filter: NamespaceFilter,
+        /// The collections that leave the backup, for people. With any, the former filter goes to the trash.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        leaving: Option<String>,
     },
     /// Records the `replicaSetId` of the source. An incarnation has only one.
     RecordSourceId {
@@ -665,6 +668,7 @@ impl Command {
                 Level::THIRD
             }
             Command::PublishRepair { repaired, .. } if repaired.is_copy => Level::THIRD,
+            Command::SetFilter { leaving: Some(_), .. } => Level::FOURTH,
             Command::RecordMembers { .. }
             | Command::AddDeployment { filter: Some(_), .. }
             | Command::SetFilter { .. }

@@ -51,7 +51,7 @@ pub use records::leases::Lease;
 pub use records::levels::{Level, Program};
 pub use records::locks::StoreLocks;
 pub use records::nodes::{NodeId, NodeRecord};
-pub use records::replica_sets::{ImageRef, ReplicaSet};
+pub use records::replica_sets::{Coverage, ImageRef, ReplicaSet};
 pub use records::response::{RefusalKind, Response};
 pub use records::restores::{Restore, RestoreState};
 pub use records::retention::Retention;
@@ -93,6 +93,7 @@ pub mod checkpoints {
 /// Second copies of all backups, in other stores.
 pub mod copies {
     pub use crate::command::CopyCommand;
+    pub use crate::plan::copies::*;
     pub use crate::records::copies::*;
 }
 
@@ -129,8 +130,9 @@ pub mod restores {
 
 /// How long snapshots are kept, and the oplog between them.
 pub mod retention {
+    pub use crate::apply::snapshots::add_complete;
     pub use crate::plan::retention::*;
-    pub use crate::plan::retention_policy::{CompletedSnapshot, HeadAt, Reason, RetentionPlan, RetentionTags};
+    pub use crate::plan::retention_policy::{Reason, RetentionPlan};
     pub use crate::records::retention::*;
 }
 

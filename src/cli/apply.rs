@@ -18,7 +18,7 @@ use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, SourceChanged};
 use headwater_protocol::retention::ScheduleView;
 
-use crate::cli::{complete, schedule, typed, uri};
+use crate::cli::{complete, deployment, schedule, typed, uri};
 use crate::output::Format;
 use file::{Origin, Wanted};
 use plan::{Current, Entry, Request};
@@ -117,25 +117,35 @@ async fn current(client: &Client, deployment: DeploymentView, wanted: &Wanted) -
 
 async fn send(client: &Client, entry: &mut Entry) -> Outcome {
     let route = format!("{DEPLOYMENTS}/{}", entry.name);
+    let mut last: Option<DeploymentView> = None;
     for request in &entry.requests {
         match request {
             Request::Add(body) => {
                 let view: DeploymentView = client.post(DEPLOYMENTS, body).await?;
-                entry.notes.extend(view.remarks);
-                entry.notes.extend(view.unreached);
+                let view = match body.filter.is_some() && deployment::awaits_names(&view) {
+                    true => deployment::until_reached(client, view).await,
+                    false => view,
+                };
+                entry.notes.extend(view.remarks.iter().chain(&view.unreached).cloned());
+                last = Some(view);
             }
             Request::Source(body) => {
                 let changed: SourceChanged = client.post(&format!("{route}/source"), body).await?;
-                entry.notes.extend(changed.deployment.remarks);
-                entry.notes.extend(changed.untried);
+                entry
+                    .notes
+                    .extend(changed.deployment.remarks.iter().chain(&changed.untried).cloned());
+                last = Some(changed.deployment);
             }
             Request::Filter(body) => {
-                let _: DeploymentView = client.post(&format!("{route}/filter"), body).await?;
+                let view: DeploymentView = client.post(&format!("{route}/filter"), body).await?;
+                entry.notes.extend(deployment::left(&view));
+                last = Some(view);
             }
             Request::Schedule(body) => {
                 let _: ScheduleView = client.post(&format!("{route}/schedule"), body).await?;
             }
         }
     }
+    entry.warnings = last.map(|view| view.warnings).unwrap_or_default();
     Ok(())
 }

@@ -8,7 +8,9 @@ use headwater_client::failure::Outcome;
 use headwater_config::quantity::{duration_text, milliseconds};
 use headwater_model::pattern::Pattern;
 use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, SourceChanged};
+use headwater_protocol::admin::{
+    AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, ReplicaSetStatus, SourceChanged,
+};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -291,11 +293,19 @@ async fn copied(client: &Client, mut view: DeploymentView) -> Outcome<Deployment
     Ok(view)
 }
 
-/// Waits until an agent has reached the source, or has reported why it cannot.
-async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentView {
+/// Whether a filter has include patterns, and the names of the source's collections are still to come.
+pub(super) fn awaits_names(view: &DeploymentView) -> bool {
+    let is_unnamed = |set: &ReplicaSetStatus| set.unmatched_patterns.is_none() && set.troubles.is_empty();
+    !view.filter.include.is_empty() && (view.replica_sets.is_empty() || view.replica_sets.iter().any(is_unnamed))
+}
+
+/// Waits until an agent has reached the source and the include patterns are checked, or it has reported why it cannot.
+pub(super) async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentView {
     let began = Instant::now();
     let is_open = |view: &DeploymentView| {
-        view.replica_sets.is_empty() && view.unreached.is_none() && view.state == DeploymentState::Active
+        (view.replica_sets.is_empty() || awaits_names(view))
+            && view.unreached.is_none()
+            && view.state == DeploymentState::Active
     };
     while is_open(&view) && began.elapsed() < REACHED_WITHIN {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -307,9 +317,21 @@ async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentV
     view
 }
 
-/// Remarks about connection options that are ignored, printed below the result.
+/// Remarks about connection options that are ignored, and warnings, printed below the result.
 fn remarks(view: &DeploymentView) -> String {
-    view.remarks.iter().map(|remark| format!("\nnote: {remark}")).collect()
+    let notes: String = view.remarks.iter().map(|remark| format!("\nnote: {remark}")).collect();
+    notes
+        + &status::warnings(&view.name, &view.warnings)
+        + &left(view).map_or_else(String::new, |text| format!("\n{text}"))
+}
+
+/// What a change of the filter takes out of the backup.
+pub(super) fn left(view: &DeploymentView) -> Option<String> {
+    let leaving = view.leaving.as_ref()?;
+    Some(format!(
+        "These collections leave the backup: {leaving}. `headwater trash list` shows whether, and how long, their last point in \
+         time is kept."
+    ))
 }
 
 fn added(view: &DeploymentView) -> String {
@@ -329,11 +351,12 @@ fn added(view: &DeploymentView) -> String {
     text + &status::filter_line(name, &view.filter) + &remarks(view) + &status::versions(&view.replica_sets)
 }
 
-fn filtered(DeploymentView { name, filter, .. }: &DeploymentView) -> String {
+fn filtered(view: &DeploymentView) -> String {
+    let DeploymentView { name, filter, .. } = view;
     format!(
         "From now on the backup of {name} keeps {filter}. Earlier points in time stay as they are.\nCollections that enter it are \
          missing until they are copied; `headwater status` names them."
-    )
+    ) + &remarks(view)
 }
 
 fn updated(changed: &SourceChanged) -> String {

@@ -2,7 +2,8 @@
 
 use clap::Subcommand;
 use headwater_client::client::Client;
-use headwater_client::failure::Outcome;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::quantity::milliseconds;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
@@ -113,7 +114,13 @@ impl Snapshot {
                 } else {
                     asked
                 };
-                format.print(&SnapshotView { behind, ..view }, taken_text)
+                let view = SnapshotView { behind, ..view };
+                format.print(&view, taken_text)?;
+                view.missing.filter(|_| wait).map_or(Ok(()), |missing| {
+                    let message = format!("snapshot {} is incomplete: it lacks {missing}", view.id);
+                    Err(Failure::new(Exit::Incomplete, message)
+                        .help("take another one when `headwater status` no longer names missing collections"))
+                })
             }
             Snapshot::List { name, .. } => {
                 let name = deployment_name::or_only(client, name).await?;
@@ -228,6 +235,16 @@ fn show_text(view: &SnapshotView) -> String {
         ("expires", expires(view)),
         ("kept because", retention_reason(view)),
     ];
+    facts.extend(
+        view.filter
+            .as_ref()
+            .map(|filter| ("filter", format!("it keeps {filter}"))),
+    );
+    facts.extend(
+        view.missing
+            .as_ref()
+            .map(|missing| ("lacks", format!("{missing}, which were not copied yet"))),
+    );
     if let Some(what) = &view.damaged {
         facts.push((
             "damage",
@@ -263,6 +280,7 @@ fn state(view: &SnapshotView) -> String {
 fn state_name(view: &SnapshotView) -> &'static str {
     match (&view.damaged, view.complete) {
         (Some(_), _) => "damaged",
+        (None, true) if view.missing.is_some() => "incomplete",
         (None, true) => "complete",
         (None, false) => "in progress",
     }
@@ -340,11 +358,24 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             view.possibly_inconsistent
                 .as_ref()
                 .map(|why| format!("its members may be inconsistent with one another: {why}")),
+            view.missing
+                .as_ref()
+                .map(|missing| format!("lacks {missing}, which were not copied yet")),
             differed(view),
             view.waits_for.as_ref().map(|what| format!("waits for: {what}")),
         ];
         for remark in remarks.into_iter().flatten() {
             text.push_str(&format!("\n{}: {remark}", view.id));
+        }
+    }
+    let complete = Vec::from_iter(views.iter().filter(|view| view.complete));
+    for run in complete.chunk_by(|a, b| a.filter == b.filter) {
+        match (run, &run[0].filter) {
+            ([only], Some(filter)) => text.push_str(&format!("\n{}: its filter keeps {filter}", only.id)),
+            ([first, .., last], Some(filter)) => {
+                text.push_str(&format!("\n{} to {}: their filter keeps {filter}", first.id, last.id))
+            }
+            _ => {}
         }
     }
     text

@@ -6,9 +6,10 @@ use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
+use headwater_model::readable::some_of;
 use headwater_model::server_version::Support;
 use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
+use headwater_protocol::admin::{BackupState, Phase, Position, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
@@ -67,6 +68,7 @@ fn text(status: &StatusView) -> String {
     let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
     let mut out = table(&HEADER, rows, none) + &details(&status.replica_sets);
     out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
+    out.extend(status.deployments.iter().map(|one| warnings(&one.name, &one.warnings)));
     out.extend(status.copies.iter().map(copy_text));
     for locks in &status.locks {
         out.push_str(&match &locks.until {
@@ -97,6 +99,14 @@ pub fn filter_line(name: &DeploymentName, filter: &NamespaceFilter) -> String {
         true => String::new(),
         false => format!("\n{name}: its filter keeps {filter}"),
     }
+}
+
+/// A line for each warning of a deployment.
+pub fn warnings(name: &DeploymentName, warnings: &[String]) -> String {
+    warnings
+        .iter()
+        .map(|text| format!("\nwarning: {name}: {text}"))
+        .collect()
 }
 
 const HEADER: [&str; 6] = [
@@ -164,14 +174,20 @@ fn copy_text(copy: &CopyView) -> String {
         let reach = set.restorable_to.map_or_else(
             || "nothing can be restored yet".to_owned(),
             |to| {
-                format!(
-                    "restorable to {}, {}",
-                    restore_point::wall_clock(i64::from(to.t) * 1000),
-                    counted(set.snapshots as usize, "snapshot")
-                )
+                let time = |at: Position| restore_point::wall_clock(i64::from(at.t) * 1000);
+                let since = set.restorable_from.map(|from| format!(" since {}", time(from)));
+                let snapshots = counted(set.snapshots as usize, "snapshot");
+                format!("restorable to {}, {snapshots}{}", time(to), since.unwrap_or_default())
             },
         );
-        format!("\ncopy {}: {}: {reach}", copy.name, set.name)
+        let lacking = match set.lacking.is_empty() {
+            true => String::new(),
+            false => format!(
+                "; it lacks the kept or held {}",
+                some_of(&set.lacking, set.lacking.len())
+            ),
+        };
+        format!("\ncopy {}: {}: {reach}{lacking}", copy.name, set.name)
     });
     lines.collect()
 }
@@ -251,7 +267,7 @@ fn phase(set: &ReplicaSetStatus) -> String {
 pub mod samples {
     //! A status for tests of this output.
 
-    use headwater_protocol::admin::{Position, Range};
+    use headwater_protocol::admin::Range;
 
     use super::*;
 
@@ -280,6 +296,7 @@ pub mod samples {
             agent: None,
             clocks: None,
             unknown_options: Vec::new(),
+            unmatched_patterns: None,
             storage: None,
             integrity: Default::default(),
         }

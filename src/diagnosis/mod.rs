@@ -44,7 +44,11 @@ impl Machine for ThisMachine {
             stores.push(storage::of_open_store(subject, uri, objects.as_ref(), &self.host));
         }
         let master_keys = keys::of_master_keys(subject, &self.settings, data_keys, &self.host);
-        let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
+        // Before a start, the copies are tested with the other stores.
+        let copies = self.settings.copies.iter().filter(|_| !self.stores.is_empty());
+        let copies = copies.map(|copy| storage::of_copy(subject, copy, &self.host));
+        let (mut found, copies, master_keys) = tokio::join!(join_all(stores), join_all(copies), master_keys);
+        found.extend(copies);
         found.extend(
             self.without_conditions
                 .iter()

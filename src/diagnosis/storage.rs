@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_config::Settings;
+use headwater_config::copies::CopySettings;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_model::limits::DOCTOR_STORE_S;
@@ -25,6 +26,23 @@ pub async fn of_open_store(subject: &str, uri: &StoreUri, objects: &dyn Objects,
         }
     };
     judged(subject, uri, test).await
+}
+
+/// Tests a second copy with a new connection. Any daemon may become the one that writes it.
+pub async fn of_copy(subject: &str, copy: &CopySettings, host: &Host) -> Diagnosis {
+    let places = StoreUris::one(copy.uri.clone());
+    let test = async {
+        let read = open::open(&places, Access::Read, host).await?;
+        if ownership::owner(read.objects.as_ref()).await?.is_none() {
+            return Err(StoreError::NotFound(ownership::KEY.to_owned()));
+        }
+        round_trip(open::open(&places, Access::Write, host).await?.objects.as_ref(), host).await
+    };
+    let found = judged(subject, &copy.uri, test).await;
+    Diagnosis {
+        text: format!("copy {} in {}", copy.name, found.text),
+        ..found
+    }
 }
 
 /// Tests a store without a daemon. A directory is not opened as a store, which would leave folders of this user in it.

@@ -1,15 +1,15 @@
 //! The steps of a checkpoint.
 
+use std::collections::BTreeMap;
+
 use headwater_model::{DeploymentName, Epoch, ReplicaSetId, SnapshotId, Ts, limits};
 
-use super::integrity;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
-use crate::plan::retention_policy::{RetentionTags, stamp};
+use super::{integrity, snapshots};
 use crate::queries::checkpoints::{open_of, ready, sharded_members};
 use crate::queries::deployments;
 use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, MemberImage, Outcome, Part};
 use crate::records::response::{Answer, RefusalKind, Response};
-use crate::records::retention::Retention;
 use crate::records::snapshots::{DEMAND, Snapshot};
 use crate::state::State;
 use crate::text::shorten;
@@ -216,16 +216,20 @@ enum Verdict {
     Again(String),
 }
 
-/// Running operations are waited for up to a limit. After that, or if the balancer could not be stopped, the checkpoint
-/// is marked.
+/// Running operations, and collections that are being copied, are waited for up to a limit. After that, or if the balancer could
+/// not be stopped, the checkpoint is marked.
 fn verdict(checkpoint: &Checkpoint) -> Verdict {
     let texts = checkpoint.members.iter().flat_map(|(set, part)| {
         let of = move |text: &String| format!("{text} ({set})");
         part.under_way.iter().map(of)
     });
     let under_way: Vec<String> = texts.take(limits::UNDER_WAY_KEPT).collect();
-    if !under_way.is_empty() && checkpoint.attempt + 1 < limits::CHECKPOINT_ATTEMPTS {
-        return Verdict::Again(under_way.join(", "));
+    let images = checkpoint.members.values().filter_map(|part| part.image.as_ref());
+    let missing = images.flat_map(|(image, _)| &image.coverage.missing_names);
+    let copies = missing.take(1).map(|name| format!("the copy of {name}"));
+    let awaited = Vec::from_iter(under_way.iter().cloned().chain(copies));
+    if !awaited.is_empty() && checkpoint.attempt + 1 < limits::CHECKPOINT_ATTEMPTS {
+        return Verdict::Again(awaited.join(", "));
     }
     let mut doubts = Vec::new();
     if let BalancerState::Failed(why) = &checkpoint.quiet {
@@ -239,46 +243,23 @@ fn verdict(checkpoint: &Checkpoint) -> Verdict {
 
 /// Gives every member its snapshot; all of them are kept equally long.
 fn seal(state: &mut State, name: &DeploymentName, id: &SnapshotId, sealed: &Checkpoint, at: Ts, completed_ms: i64) {
-    let stamp = stamp_of_checkpoint(state, name, &sealed.reason, completed_ms);
+    let mut members = BTreeMap::new();
     for (set, part) in &sealed.members {
         let (Ok(set), Some((image, stored_bytes))) = (ReplicaSetId::new(name.clone(), set), &part.image) else {
             continue;
         };
         let snapshot = Snapshot {
-            incarnation: part.incarnation,
             image: Some(image.clone()),
-            asked_ms: sealed.asked_ms,
             completed_ms: Some(completed_ms),
-            reason: sealed.reason.clone(),
             stored_bytes: *stored_bytes,
-            tiers: stamp.tiers.clone(),
-            expires_ms: Some(stamp.expires_ms),
-            keep: false,
             checkpoint: Some(at),
             possibly_inconsistent: sealed.doubt.clone(),
+            ..Snapshot::requested(part.incarnation, &sealed.reason, sealed.asked_ms)
         };
         integrity::record_head_image(state, &set, id);
-        state.snapshots.insert((set, id.clone()), snapshot);
+        members.insert(set, snapshot);
     }
-}
-
-/// The stamp for the snapshots of a checkpoint: the same for all, so that they expire together. Its tiers depend on the
-/// other checkpoints.
-fn stamp_of_checkpoint(state: &State, name: &DeploymentName, reason: &str, completed_ms: i64) -> RetentionTags {
-    let retention = state
-        .deployments
-        .get(name)
-        .map_or_else(Retention::default, |d| d.schedule.retention);
-    if reason == DEMAND {
-        return RetentionTags::base_only(&retention, completed_ms);
-    }
-    let others = state.snapshots_of_deployment(name);
-    let scheduled = others.filter(|(_, other)| other.checkpoint.is_some() && other.reason != DEMAND);
-    stamp(
-        &retention,
-        scheduled.filter_map(|(_, other)| other.completed_ms),
-        completed_ms,
-    )
+    snapshots::add_complete(state, id, members);
 }
 
 pub(crate) fn fail(state: &mut State, name: &DeploymentName, id: &SnapshotId, why: &str) -> Answer {

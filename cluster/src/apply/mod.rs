@@ -25,7 +25,7 @@ mod restores;
 mod retention;
 mod schedules;
 mod sharding;
-mod snapshots;
+pub(crate) mod snapshots;
 mod trash;
 
 use crate::command::Command;
@@ -71,7 +71,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
                 .as_ref()
                 .map_or(Ok(added), |filter| deployments::set_filter(state, name, filter))
         }),
-        Command::SetFilter { name, filter } => deployments::set_filter(state, name, filter),
+        Command::SetFilter { name, filter, .. } => deployments::set_filter(state, name, filter),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
         Command::Copy(command) => copies::carry_out(state, command),

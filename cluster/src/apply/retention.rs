@@ -15,7 +15,7 @@ pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epo
     if !state.snapshots.contains_key(&key) {
         return Err(not_found(set, id));
     }
-    let plan_of_one = plan_member_retention(state, set, id, now_ms);
+    let plan_of_one = plan_member_retention(state, set, id, state.level, now_ms);
     if plan_of_one.dropped.contains(id) {
         checkpoints::remove_together(state, set, id);
         return Ok(Response::Done);

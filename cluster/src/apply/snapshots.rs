@@ -1,10 +1,12 @@
 //! Snapshots are requested, complete, and are removed.
 
+use std::collections::BTreeMap;
+
 use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, limits};
 
 use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
-use crate::plan::retention::tags;
+use crate::plan::tiers::{self, RetentionTags};
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
 use crate::records::levels::Level;
@@ -73,9 +75,7 @@ pub(crate) fn complete(
     let known = replica_sets::find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
-    let key = (set.clone(), id.clone());
-    let stamp = tags(state, set, state.snapshots.get(&key), completed_ms);
-    let Some(snapshot) = state.snapshots.get_mut(&key) else {
+    let Some(snapshot) = state.snapshots.get(&(set.clone(), id.clone())) else {
         let message = format!("snapshot {id} of {set} is no longer requested");
         return Err(Response::refused(RefusalKind::NotFound, message));
     };
@@ -86,14 +86,44 @@ pub(crate) fn complete(
             Err(Response::refused(RefusalKind::Conflict, message))
         }
         None => {
-            snapshot.image = Some(image.clone());
-            snapshot.completed_ms = Some(completed_ms);
-            snapshot.stored_bytes = stored_bytes;
-            snapshot.tiers = stamp.tiers;
-            snapshot.expires_ms = snapshot.expires_ms.or(Some(stamp.expires_ms));
+            let complete = Snapshot {
+                image: Some(image.clone()),
+                completed_ms: Some(completed_ms),
+                stored_bytes,
+                ..snapshot.clone()
+            };
+            add_complete(state, id, [(set.clone(), complete)].into());
             Ok(Response::Done)
         }
     }
+}
+
+/// Gives a snapshot, or all those of a checkpoint, the tiers of their deployment's policy, and adds them. An expiry that they have
+/// already counts as chosen by a user.
+pub fn add_complete(state: &mut State, id: &SnapshotId, members: BTreeMap<ReplicaSetId, Snapshot>) {
+    let (Some((tags, superseded)), Some(set)) = (tiers::plan(state, &members), members.keys().next()) else {
+        return;
+    };
+    for (other, tags) in superseded {
+        let of_all = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
+        for key in Vec::from_iter(of_all.filter(|(_, of)| *of == other).cloned()) {
+            if let Some(snapshot) = state.snapshots.get_mut(&key) {
+                retag(snapshot, &tags, snapshot.chosen_expiry_ms());
+            }
+        }
+    }
+    for (set, mut snapshot) in members {
+        let chosen_ms = snapshot.expires_ms;
+        retag(&mut snapshot, &tags, chosen_ms);
+        snapshot.tiers_end_ms.take_if(|_| state.level < Level::FOURTH);
+        state.snapshots.insert((set, id.clone()), snapshot);
+    }
+}
+
+fn retag(snapshot: &mut Snapshot, tags: &RetentionTags, chosen_ms: Option<i64>) {
+    snapshot.tiers.clone_from(&tags.tiers);
+    snapshot.expires_ms = chosen_ms.or(Some(tags.end_ms));
+    snapshot.tiers_end_ms = chosen_ms.map(|_| tags.end_ms);
 }
 
 pub(crate) fn update(
@@ -108,6 +138,9 @@ pub(crate) fn update(
     }
     for key in sharded_members(state, set, id) {
         if let Some(snapshot) = state.snapshots.get_mut(&key) {
+            if state.level >= Level::FOURTH && snapshot.image.is_some() && snapshot.expires_ms != expires_ms {
+                snapshot.tiers_end_ms = snapshot.tiers_end_ms.or(snapshot.expires_ms);
+            }
             snapshot.keep = keep;
             snapshot.expires_ms = expires_ms;
         }

@@ -132,6 +132,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
             let window = &mut find(state, name)?.schedule.retention.point_in_time_window_hours;
             *window = hours.max(*window);
         }
+        Item::Filter { former, .. } => _ = deployments::set_filter(state, name, &former)?,
     }
     state.trash.remove(&id);
     Ok(())
@@ -213,7 +214,7 @@ fn finish(state: &mut State, id: u64) {
                 integrity::forget_snapshot(state, &set, &id);
             }
         }
-        Item::Expiry { .. } | Item::Hold { .. } | Item::Window { .. } => {}
+        Item::Expiry { .. } | Item::Hold { .. } | Item::Window { .. } | Item::Filter { .. } => {}
     }
 }
 

@@ -11,7 +11,7 @@ use crate::records::copies::Reach;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum CopyCommand {
-    /// Makes the records match the leader's settings. A copy keeps its record as long as its name and its store.
+    /// Sets which copies there are. A copy keeps its record as long as its name and its store.
     Configure {
         /// The store and the interval of each, by name.
         copies: BTreeMap<String, (String, u64)>,

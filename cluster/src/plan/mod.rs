@@ -3,6 +3,7 @@
 pub mod alerts;
 pub mod balancer;
 pub mod checkpoints;
+pub mod copies;
 pub mod history;
 pub mod leases;
 pub mod levels;
@@ -11,4 +12,5 @@ pub mod retention;
 pub mod retention_policy;
 pub mod scrub;
 pub mod sharding;
+pub mod tiers;
 pub mod trash;

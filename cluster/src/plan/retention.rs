@@ -11,14 +11,13 @@ use std::collections::BTreeMap;
 
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use super::retention_policy::{self, CompletedSnapshot, HeadAt, Reason, RetentionPlan, RetentionTags};
+use super::retention_policy::{self, Backup, CompletedSnapshot, HeadAt, Reason, RetentionPlan};
 use crate::queries::{checkpoints, copies, holds, sharding};
-use crate::records::deployments::Deployment;
-use crate::records::holds::{Hold, Kept};
-use crate::records::replica_sets::{ImageRef, ReplicaSet};
+use crate::records::holds::Kept;
+use crate::records::levels::Level;
+use crate::records::replica_sets::ImageRef;
 use crate::records::response::{RefusalKind, Response};
 use crate::records::restores::RestoreState;
-use crate::records::retention::Retention;
 use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::records::trash::Item;
 use crate::state::State;
@@ -30,22 +29,6 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
     running
         .filter_map(move |restore| restore.uses.get(set))
         .chain(checkpoints::images(state, set))
-}
-
-/// The tiers and the expiry that a snapshot gets if it completes now.
-pub fn tags(state: &State, set: &ReplicaSetId, own: Option<&Snapshot>, completed_ms: i64) -> RetentionTags {
-    let deployment = state.deployments.get(set.deployment());
-    let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
-    if own.is_some_and(|own| !own.is_scheduled()) {
-        return RetentionTags::base_only(&retention, completed_ms);
-    }
-    let others = state.snapshots_of(set);
-    let scheduled = others.filter(|(_, other)| other.is_scheduled());
-    retention_policy::stamp(
-        &retention,
-        scheduled.filter_map(|(_, other)| other.completed_ms),
-        completed_ms,
-    )
 }
 
 /// The complete snapshots of a replica set, as the policy needs them.
@@ -64,6 +47,7 @@ fn completed<'a>(
             expires_ms: snapshot.expires_ms,
             keep: snapshot.keep,
             is_repair: snapshot.reason == REPAIR,
+            is_incomplete: snapshot.missing() > 0,
             in_use: used(state, set).any(|used| (used.incarnation, &used.name) == (image.incarnation, &image.name)),
         })
         .collect()
@@ -85,27 +69,44 @@ fn before_deletions(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot>
     completed(state, set, all.iter().map(|(id, snapshot)| (*id, snapshot)))
 }
 
-/// The position of a head whose initial sync is complete, by its last recovery image. The head of a removed shard no
-/// longer follows a source.
-fn head_of(state: &State, set: &ReplicaSetId, record: &ReplicaSet, deployment: &Deployment) -> Option<HeadAt> {
+/// What the planner needs of a replica set, by the rules of a feature level. The head of a removed shard follows no source.
+fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Backup> {
+    let (record, deployment) = (state.replica_sets.get(set)?, state.deployments.get(set.deployment())?);
     let is_removed = sharding::member_of(state, set).is_some_and(|member| member.removed);
     let recovery_image = record
         .recovery_image
         .as_ref()
         .filter(|_| record.phase == Phase::Complete);
-    recovery_image.map(|image| HeadAt {
-        at: image.at,
-        replay_from: image.replay_from,
+    let mut backup = Backup {
+        incarnation: record.incarnation,
+        ended: Vec::new(),
+        head: recovery_image.map(|image| HeadAt {
+            at: image.at,
+            replay_from: image.replay_from,
+        }),
+        newest: recovery_image.map(|image| image.at),
         follows: deployment.active && !is_removed,
-    })
+    };
+    if rules >= Level::FOURTH {
+        let ended = (1..record.incarnation.0).map(Incarnation);
+        backup.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
+        let images = state
+            .stored_snapshots(set)
+            .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        backup.newest = backup.newest.or_else(|| images.map(|image| image.at).max());
+    }
+    Some(backup)
 }
 
 /// The retention plan of a replica set; `None` if the replica set is not known.
 pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionPlan> {
-    let record = state.replica_sets.get(set)?;
-    let deployment = state.deployments.get(set.deployment())?;
-    let retention = &deployment.schedule.retention;
-    let head = head_of(state, set, record, deployment);
+    plan_by(state, set, Level::OWN, now_ms)
+}
+
+/// Later rules only keep more. A command is decided by those of the cluster's level, since older daemons must agree.
+fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Option<RetentionPlan> {
+    let (backup, deployment) = (backup_of(state, set, rules)?, state.deployments.get(set.deployment())?);
+    let window_hours = deployment.schedule.retention.point_in_time_window_hours;
     let holds: Vec<Kept> = holds::active(state, set.deployment())
         .map(|(_, hold)| hold.kept())
         .collect();
@@ -114,29 +115,18 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
         set,
         state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
     );
-    let mut plan = retention_policy::plan(retention, &listed, &holds, record.incarnation, head, now_ms);
+    let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
     if state.trashed_of(set.deployment()).next().is_some() {
-        let retention = Retention {
-            point_in_time_window_hours: state.longest_window(set.deployment()),
-            ..*retention
-        };
-        let holds: Vec<Kept> = state.binding_holds(set.deployment()).map(Hold::kept).collect();
-        let all = before_deletions(state, set);
-        plan.keep_for_trash(&retention_policy::plan(
-            &retention,
-            &all,
-            &holds,
-            record.incarnation,
-            head,
-            now_ms,
-        ));
+        let holds: Vec<Kept> = state.binding_holds(set.deployment()).map(|hold| hold.kept()).collect();
+        let (window_hours, all) = (state.longest_window(set.deployment()), before_deletions(state, set));
+        plan.keep_for_trash(&retention_policy::plan(&backup, window_hours, &all, &holds, now_ms));
     }
     let awaited = plan
         .dropped
         .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
     plan.kept.extend(awaited.map(|id| (id, [Reason::Copy].into())));
-    let copied_to = copies::awaits_oplog(state, set, record.incarnation, now_ms);
-    let restores = used(state, set).filter(|image| image.incarnation == record.incarnation);
+    let copied_to = copies::awaits_oplog(state, set, backup.incarnation, now_ms);
+    let restores = used(state, set).filter(|image| image.incarnation == backup.incarnation);
     if let Some(read_from) = restores
         .map(|image| image.replay_from.min(image.at))
         .chain(copied_to)
@@ -154,12 +144,11 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
 /// Whether the oplog of an ended incarnation may expire: the present incarnation can be restored, all of the ended one,
 /// whose last entry is `tip`, is older than the window, and no hold, restore or copy needs it.
 pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip: Optime, now_ms: i64) -> bool {
-    let (Some(record), Some(deployment)) = (state.replica_sets.get(set), state.deployments.get(set.deployment()))
-    else {
+    let (Some(record), Some(backup)) = (state.replica_sets.get(set), backup_of(state, set, state.level)) else {
         return false;
     };
     let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
-    let today_ms = retention_policy::today_ms(head_of(state, set, record, deployment), now_ms);
+    let today_ms = backup.today_ms(now_ms);
     let of_present = |snapshot: &Snapshot| {
         let image = snapshot.image.as_ref();
         image.is_some_and(|image| image.incarnation == record.incarnation)
@@ -243,10 +232,16 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
 
 /// The plan of the first member that still needs its snapshot of a checkpoint, or else of the last member: these
 /// snapshots expire together.
-pub(crate) fn plan_member_retention(state: &State, set: &ReplicaSetId, id: &SnapshotId, now_ms: i64) -> RetentionPlan {
+pub(crate) fn plan_member_retention(
+    state: &State,
+    set: &ReplicaSetId,
+    id: &SnapshotId,
+    rules: Level,
+    now_ms: i64,
+) -> RetentionPlan {
     let mut plan_of_one = RetentionPlan::default();
     for (member, _) in checkpoints::sharded_members(state, set, id) {
-        plan_of_one = plan(state, &member, now_ms).unwrap_or_default();
+        plan_of_one = plan_by(state, &member, rules, now_ms).unwrap_or_default();
         if !plan_of_one.dropped.contains(id) {
             break;
         }
@@ -256,7 +251,9 @@ pub(crate) fn plan_member_retention(state: &State, set: &ReplicaSetId, id: &Snap
 
 /// Whether a snapshot may expire: neither its replica set nor the other members of its checkpoint need it any more.
 pub fn may_expire(state: &State, set: &ReplicaSetId, id: &SnapshotId, now_ms: i64) -> bool {
-    plan_member_retention(state, set, id, now_ms).dropped.contains(id)
+    plan_member_retention(state, set, id, Level::OWN, now_ms)
+        .dropped
+        .contains(id)
 }
 
 impl Reason {
@@ -267,6 +264,7 @@ impl Reason {
             Reason::NotExpired => "its date has not come",
             Reason::Window => "the point-in-time window begins at it",
             Reason::LastGood => "it is the last good one",
+            Reason::Newest => "it is the newest one",
             Reason::InUse => "a restore reads it",
             Reason::Hold => "a hold keeps it",
             Reason::Trash => "an entry of the trash keeps it",

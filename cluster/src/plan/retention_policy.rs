@@ -1,49 +1,21 @@
-//! How long snapshots are kept, and the oplog between them.
+//! Which snapshots stay, and which oplog between them. The first store and each copy use this planner.
 //!
-//! When a scheduled snapshot completes, the policy of that moment gives it its tiers and its expiry, once. Every
-//! snapshot is *base*; the first of a UTC day is also *daily*, the first of a week (from Monday) *weekly*, the first of
-//! a month *monthly*. It expires when the last of its tiers ends. So a change of the policy never deletes what exists.
-//! A snapshot stays beyond its expiry while a [`Reason`] applies: for example, a user has marked it, or it is the last
-//! good one.
+//! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`Reason`] applies: for
+//! example, a user has marked it, or it is the last good one.
 //!
-//! Snapshots on demand get no tier but *base*. They stay as long as every snapshot does, unless a user sets another
-//! expiry.
+//! The window spans all incarnations. Each has a snapshot of its own with which restores begin.
 //!
-//! The point-in-time window and the ages of snapshots are measured from the head's position if that is behind the
-//! clock. So both stretch while a head lags or a source is silent, and a clock that was set forward removes nothing.
-//! Snapshots of a stopped deployment age by the clock.
+//! The point-in-time window and the ages of snapshots are measured from the newest data if that is behind the clock.
+//! So both stretch while a head lags, a source is silent or an initial sync runs, and a clock that was set forward removes
+//! nothing. Snapshots of a stopped deployment age by the clock.
 
 use std::collections::BTreeSet;
 
 use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
-use jiff::civil::{Date, Weekday};
-use jiff::tz::Offset;
-use jiff::{Span, Timestamp};
 
 use crate::records::holds::Kept;
-use crate::records::retention::{Retention, Tier};
 
-const DAY_MS: i64 = 86_400_000;
 const HOUR_MS: i64 = 3_600_000;
-
-/// The tiers and the expiry that a snapshot gets when it completes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RetentionTags {
-    /// Its tiers.
-    pub tiers: BTreeSet<Tier>,
-    /// When it expires, milliseconds since 1970.
-    pub expires_ms: i64,
-}
-
-impl RetentionTags {
-    /// The stamp of a snapshot outside the schedule: the base tier only.
-    pub fn base_only(retention: &Retention, completed_ms: i64) -> RetentionTags {
-        RetentionTags {
-            tiers: BTreeSet::from([Tier::Base]),
-            expires_ms: completed_ms.saturating_add(i64::from(retention.snapshot_retention_days) * DAY_MS),
-        }
-    }
-}
 
 /// A complete snapshot, as the policy needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +36,8 @@ pub struct CompletedSnapshot {
     pub in_use: bool,
     /// Whether a repair took effect with it, so that no earlier snapshot gives the instants after it.
     pub is_repair: bool,
+    /// Whether it lacks collections that its filter keeps.
+    pub is_incomplete: bool,
 }
 
 /// Why a snapshot stays.
@@ -77,6 +51,8 @@ pub enum Reason {
     Window,
     /// It is the last good one of its replica set.
     LastGood,
+    /// It is the newest one, and lacks collections.
+    Newest,
     /// A restore reads it.
     InUse,
     /// A hold keeps it until a user releases the hold.
@@ -127,55 +103,6 @@ impl RetentionPlan {
     }
 }
 
-/// The UTC date of an instant.
-fn date(ms: i64) -> Date {
-    let at = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH);
-    Offset::UTC.to_datetime(at).date()
-}
-
-fn week(date: Date) -> Date {
-    let since_monday = date.weekday().since(Weekday::Monday);
-    date.saturating_sub(Span::new().days(since_monday))
-}
-
-/// Stamps a snapshot that completes at `completed_ms`; `earlier` are the times at which the other scheduled snapshots
-/// of the replica set completed, without those that were removed.
-pub fn stamp(retention: &Retention, earlier: impl IntoIterator<Item = i64>, completed_ms: i64) -> RetentionTags {
-    let today = date(completed_ms);
-    let (mut first_of_day, mut first_of_week, mut first_of_month) = (true, true, true);
-    for other in earlier.into_iter().filter(|other| *other <= completed_ms).map(date) {
-        first_of_day &= other != today;
-        first_of_week &= week(other) != week(today);
-        first_of_month &= other.first_of_month() != today.first_of_month();
-    }
-    let days = |count: u32| completed_ms.saturating_add(i64::from(count) * DAY_MS);
-    let months = Span::new().try_months(retention.monthly_snapshot_retention_months);
-    let months_later = months.map_or(Date::MAX, |months| today.saturating_add(months));
-    let in_days = i64::from(today.until(months_later).map_or(i32::MAX, |span| span.get_days()));
-    let tiers = [
-        (Tier::Base, true, days(retention.snapshot_retention_days)),
-        (Tier::Daily, first_of_day, days(retention.daily_snapshot_retention_days)),
-        (
-            Tier::Weekly,
-            first_of_week,
-            days(retention.weekly_snapshot_retention_weeks.saturating_mul(7)),
-        ),
-        (
-            Tier::Monthly,
-            first_of_month,
-            completed_ms.saturating_add(in_days * DAY_MS),
-        ),
-    ];
-    let given = tiers
-        .into_iter()
-        .filter(|(tier, first, until)| *first && (*tier == Tier::Base || *until > completed_ms));
-    let (tiers, ends): (BTreeSet<Tier>, Vec<i64>) = given.map(|(tier, _, until)| (tier, until)).unzip();
-    RetentionTags {
-        tiers,
-        expires_ms: ends.into_iter().max().unwrap_or(completed_ms),
-    }
-}
-
 /// The position from which a head can be opened again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadAt {
@@ -183,21 +110,33 @@ pub struct HeadAt {
     pub at: Optime,
     /// The position from which the oplog must be read to continue from it.
     pub replay_from: Optime,
+}
+
+/// What the planner knows of a replica set besides its snapshots.
+#[derive(Clone, Debug)]
+pub struct Backup {
+    /// The present incarnation.
+    pub incarnation: Incarnation,
+    /// The ended incarnations whose oplog has not expired.
+    pub ended: Vec<Incarnation>,
+    /// The head; `None` during an initial sync.
+    pub head: Option<HeadAt>,
+    /// The position of the newest data: that of the head, or else of the newest snapshot.
+    pub newest: Option<Optime>,
     /// Whether it follows its source, and was not stopped.
     pub follows: bool,
 }
 
-impl HeadAt {
-    /// The end of the second that the head shows, or `now_ms` if that is earlier.
-    fn newest_ms(self, now_ms: i64) -> i64 {
-        now_ms.min(seconds(self.at) * 1000 + 999)
+impl Backup {
+    /// The end of the second of the newest data, or `now_ms` if that is earlier.
+    fn newest_ms(&self, now_ms: i64) -> i64 {
+        self.newest.map_or(now_ms, |at| now_ms.min(seconds(at) * 1000 + 999))
     }
-}
 
-/// The time by which snapshots age. While the head follows its source, a clock that was set forward removes nothing.
-pub(crate) fn today_ms(head: Option<HeadAt>, now_ms: i64) -> i64 {
-    head.filter(|head| head.follows)
-        .map_or(now_ms, |head| head.newest_ms(now_ms))
+    /// The time by which snapshots age.
+    pub(crate) fn today_ms(&self, now_ms: i64) -> i64 {
+        if self.follows { self.newest_ms(now_ms) } else { now_ms }
+    }
 }
 
 /// The latest snapshot from which every instant from `from_ms` on can be restored. If there is none, the earliest
@@ -214,39 +153,41 @@ fn base_of<'a>(
 }
 
 /// Decides what stays. While there is no head, all oplog stays.
-///
-/// The window is measured from the head's position if that is earlier than the clock, and so are ages while the head
-/// follows its source; the module says why.
 pub fn plan(
-    retention: &Retention,
+    backup: &Backup,
+    window_hours: u32,
     held: &[CompletedSnapshot],
     holds: &[Kept],
-    incarnation: Incarnation,
-    head: Option<HeadAt>,
     now_ms: i64,
 ) -> RetentionPlan {
-    let newest_ms = head.map_or(now_ms, |head| head.newest_ms(now_ms));
-    let window_ms = newest_ms.saturating_sub(i64::from(retention.point_in_time_window_hours) * HOUR_MS);
-    let today_ms = today_ms(head, now_ms);
-    let of_incarnation = || held.iter().filter(|snapshot| snapshot.incarnation == incarnation);
-    let base = base_of(of_incarnation(), window_ms);
+    let window_ms = backup
+        .newest_ms(now_ms)
+        .saturating_sub(i64::from(window_hours) * HOUR_MS);
+    let today_ms = backup.today_ms(now_ms);
+    let of = |incarnation: Incarnation| held.iter().filter(move |snapshot| snapshot.incarnation == incarnation);
+    let base = base_of(of(backup.incarnation), window_ms);
+    let of_ended = backup.ended.iter().filter_map(|ended| base_of(of(*ended), window_ms));
+    let bases: Vec<&CompletedSnapshot> = of_ended.chain(base).collect();
     let is_held = |snapshot: &CompletedSnapshot| holds.iter().any(|hold| seconds(snapshot.at) * 1000 <= hold.to_ms);
-    let last_good = held
-        .iter()
-        .max_by_key(|snapshot| (snapshot.incarnation, snapshot.at, &snapshot.id));
+    let by_age = |a: &&CompletedSnapshot, b: &&CompletedSnapshot| {
+        (a.incarnation, a.at, &a.id).cmp(&(b.incarnation, b.at, &b.id))
+    };
+    let last_good = held.iter().filter(|snapshot| !snapshot.is_incomplete).max_by(by_age);
+    let newest = held.iter().max_by(by_age);
     let mut plan = RetentionPlan::default();
     for snapshot in held {
         let is = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
-        let is_after = |other: &CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
+        let is_after = |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
             (Reason::Keep, snapshot.keep),
             (
                 Reason::NotExpired,
                 snapshot.expires_ms.is_none_or(|until| until > today_ms),
             ),
-            (Reason::Window, is(base)),
-            (Reason::Repair, snapshot.is_repair && base.is_some_and(is_after)),
+            (Reason::Window, bases.iter().any(|base| is(Some(base)))),
+            (Reason::Repair, snapshot.is_repair && bases.iter().any(is_after)),
             (Reason::LastGood, is(last_good)),
+            (Reason::Newest, snapshot.is_incomplete && is(newest)),
             (Reason::InUse, snapshot.in_use),
             (Reason::Hold, is_held(snapshot)),
         ];
@@ -261,10 +202,10 @@ pub fn plan(
             plan.kept.push((snapshot.id.clone(), reasons));
         }
     }
-    if let (Some(base), Some(head)) = (base, head) {
+    if let (Some(base), Some(head)) = (base, backup.head) {
         // A hold on an instant before this incarnation needs nothing of its oplog.
         let held = holds.iter().filter_map(|hold| {
-            let before = of_incarnation().filter(|snapshot| seconds(snapshot.at) * 1000 <= hold.to_ms);
+            let before = of(backup.incarnation).filter(|snapshot| seconds(snapshot.at) * 1000 <= hold.to_ms);
             let base = base_of(before, hold.from_ms)?;
             let last_second = u32::try_from(hold.to_ms / 1000).unwrap_or(u32::MAX);
             Some((base.replay_from, Optime::new(Ts::new(last_second, u32::MAX), i64::MAX)))
@@ -292,7 +233,11 @@ fn seconds(at: Optime) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
+
     use super::*;
+    use crate::plan::tiers::{Candidate, assign};
+    use crate::records::retention::Retention;
 
     fn ms(text: &str) -> i64 {
         text.parse::<Timestamp>().unwrap().as_millisecond()
@@ -306,11 +251,7 @@ mod tests {
     }
 
     fn head(at: Optime) -> HeadAt {
-        HeadAt {
-            at,
-            replay_from: at,
-            follows: true,
-        }
+        HeadAt { at, replay_from: at }
     }
 
     fn held(completed_ms: i64, expires_ms: Option<i64>) -> CompletedSnapshot {
@@ -323,11 +264,22 @@ mod tests {
             keep: false,
             in_use: false,
             is_repair: false,
+            is_incomplete: false,
+        }
+    }
+
+    fn backup(head: Option<HeadAt>) -> Backup {
+        Backup {
+            incarnation: Incarnation(1),
+            ended: Vec::new(),
+            head,
+            newest: head.map(|head| head.at),
+            follows: true,
         }
     }
 
     fn default_plan(snapshots: &[CompletedSnapshot], head: Option<HeadAt>, now_ms: i64) -> RetentionPlan {
-        plan(&Retention::default(), snapshots, &[], Incarnation(1), head, now_ms)
+        plan(&backup(head), 24, snapshots, &[], now_ms)
     }
 
     /// Takes snapshots at an interval, and returns the ages of those that are left at the end, newest first, in whole
@@ -337,9 +289,14 @@ mod tests {
         let mut there: Vec<CompletedSnapshot> = Vec::new();
         let mut now = start;
         for _ in 0..snapshots {
-            let stamp = stamp(retention, there.iter().map(|s| seconds(s.at) * 1000), now);
-            there.push(held(now, Some(stamp.expires_ms)));
-            let plan = plan(retention, &there, &[], Incarnation(1), None, now);
+            let scheduled = |completed_ms| Candidate {
+                completed_ms,
+                is_scheduled: true,
+                ..Candidate::default()
+            };
+            let others = Vec::from_iter(there.iter().map(|s| scheduled(seconds(s.at) * 1000)));
+            there.push(held(now, Some(assign(retention, &scheduled(now), &others).end_ms)));
+            let plan = default_plan(&there, None, now);
             there.retain(|snapshot| !plan.dropped.contains(&snapshot.id));
             now += interval_ms;
         }
@@ -361,56 +318,6 @@ mod tests {
         assert!((3..=4).contains(&within(7, 29)), "then one a week: {ages:?}");
         assert!((12..=13).contains(&within(29, 400)), "then one a month: {ages:?}");
         assert_eq!(within(400, 4000), 0);
-    }
-
-    #[test]
-    fn the_first_of_a_period_is_promoted() {
-        // 2026-03-01 is a Sunday.
-        let table = [
-            (
-                "2026-03-01T00:05:00Z",
-                vec!["2026-02-28T23:55:00Z"],
-                vec![Tier::Base, Tier::Daily, Tier::Monthly],
-            ),
-            ("2026-03-01T06:05:00Z", vec!["2026-03-01T00:05:00Z"], vec![Tier::Base]),
-            (
-                "2026-03-02T00:05:00Z",
-                vec!["2026-03-01T18:05:00Z"],
-                vec![Tier::Base, Tier::Daily, Tier::Weekly],
-            ),
-            (
-                "2026-03-02T00:05:00Z",
-                vec![],
-                vec![Tier::Base, Tier::Daily, Tier::Weekly, Tier::Monthly],
-            ),
-        ];
-        for (completed, earlier, tiers) in table {
-            let stamp = stamp(&Retention::default(), earlier.into_iter().map(ms), ms(completed));
-            assert_eq!(stamp.tiers.into_iter().collect::<Vec<_>>(), tiers, "{completed}");
-        }
-    }
-
-    #[test]
-    fn a_month_is_one_of_the_calendar() {
-        let retention = Retention {
-            monthly_snapshot_retention_months: 1,
-            ..Retention::default()
-        };
-        let stamp = stamp(&retention, [], ms("2026-01-31T10:00:00Z"));
-        assert_eq!(stamp.expires_ms, ms("2026-02-28T10:00:00Z"));
-    }
-
-    #[test]
-    fn tiers_that_are_off_promote_nothing() {
-        let retention = Retention {
-            daily_snapshot_retention_days: 0,
-            weekly_snapshot_retention_weeks: 0,
-            monthly_snapshot_retention_months: 0,
-            ..Retention::default()
-        };
-        let stamp = stamp(&retention, [], ms("2026-01-31T10:00:00Z"));
-        assert_eq!(stamp.tiers, BTreeSet::from([Tier::Base]));
-        assert_eq!(stamp.expires_ms, ms("2026-02-02T10:00:00Z"));
     }
 
     #[test]
@@ -451,11 +358,11 @@ mod tests {
             .map(|hours| held(today - hours * HOUR_MS, Some(today + HOUR_MS)))
             .into();
         let dropped = |follows, now| {
-            let head = HeadAt {
+            let backup = Backup {
                 follows,
-                ..head(at(today))
+                ..backup(Some(head(at(today))))
             };
-            default_plan(&snapshots, Some(head), now).dropped
+            plan(&backup, 24, &snapshots, &[], now).dropped
         };
         assert_eq!(dropped(true, next_year), []);
         assert_eq!(

@@ -1,6 +1,6 @@
 //! What a command leaves in the trash, and what the leader does for the trash.
 
-use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, SnapshotId, limits};
 
 use crate::command::{Command, TrashCommand};
 use crate::queries::{catalog, checkpoints, holds, trash};
@@ -8,6 +8,7 @@ use crate::records::levels::Level;
 use crate::records::snapshots::DEMAND;
 use crate::records::trash::{Item, Requester, Span, TrashEntry};
 use crate::state::State;
+use crate::text::shorten;
 
 /// How often time is counted: one command a minute, as a busy replica set has. A new leader loses at most that much.
 const COUNT_EVERY_MS: u64 = 60_000;
@@ -55,6 +56,11 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
                 .point_in_time_window_hours;
             (retention.point_in_time_window_hours < hours).then_some((name, Item::Window { hours }))?
         }
+        Command::SetFilter {
+            name,
+            filter,
+            leaving: Some(leaving),
+        } => (name, former_filter(state, name, filter, leaving)?),
         _ => return None,
     };
     let delay_ms = state.deletions.delay_ms();
@@ -67,6 +73,23 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
         item,
     };
     trash::must_wait(state, &entry).then_some(entry)
+}
+
+/// `None` if the command is repeated, or nothing is restorable yet.
+fn former_filter(state: &State, name: &DeploymentName, filter: &NamespaceFilter, leaving: &str) -> Option<Item> {
+    let former = state.filter_of(name).cloned().unwrap_or_default();
+    let heads = state.replica_sets.range(ReplicaSetId::all_of(name));
+    let heads = heads.filter_map(|(_, record)| record.recovery_image.as_ref());
+    let snapshots = state.snapshots_of_deployment(name);
+    let images = snapshots
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref())
+        .chain(heads);
+    let before = images.map(|image| image.at.ts).max()?;
+    (former != *filter).then(|| Item::Filter {
+        former,
+        leaving: shorten(leaving, limits::FINDING_MAX_BYTES),
+        before,
+    })
 }
 
 fn has_backups(state: &State, name: &DeploymentName) -> bool {

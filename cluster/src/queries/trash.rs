@@ -1,10 +1,13 @@
 //! What the trash keeps, and what keeps an entry there.
 
-use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
+use std::borrow::Cow;
+
+use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, SnapshotId, Ts};
 
 use super::holds;
 use crate::records::catalog::CatalogEntry;
-use crate::records::holds::Hold;
+use crate::records::holds::{Hold, HoldCause};
+use crate::records::replica_sets::Coverage;
 use crate::records::snapshots::Snapshot;
 use crate::records::trash::{Item, TrashEntry};
 use crate::state::State;
@@ -47,13 +50,36 @@ impl State {
         trashed.chain(own).max().unwrap_or(0)
     }
 
-    /// The active holds of a deployment, and those whose release is in the trash.
-    pub(crate) fn binding_holds<'a>(&'a self, name: &'a DeploymentName) -> impl Iterator<Item = &'a Hold> {
-        let released = self.trashed_of(name).filter_map(|item| match item {
-            Item::Hold { hold, .. } => Some(hold),
+    /// The active holds of a deployment, those whose release is in the trash, and one for each former filter there.
+    pub(crate) fn binding_holds<'a>(&'a self, name: &'a DeploymentName) -> impl Iterator<Item = Cow<'a, Hold>> {
+        let trashed = self.trashed_of(name).filter_map(|item| match item {
+            Item::Hold { hold, .. } => Some(Cow::Borrowed(hold)),
+            Item::Filter { former, before, .. } => Some(Cow::Owned(self.hold_on_filter(name, former, *before))),
             _ => None,
         });
-        holds::active(self, name).map(|(_, hold)| hold).chain(released)
+        let active = holds::active(self, name).map(|(_, hold)| Cow::Borrowed(hold));
+        active.chain(trashed)
+    }
+
+    /// Keeps the last point in time of a former filter. That lies before the first later snapshot with another filter.
+    fn hold_on_filter(&self, name: &DeploymentName, former: &NamespaceFilter, before: Ts) -> Hold {
+        let former = Coverage::describe(former);
+        // A snapshot of one member says nothing about the others.
+        let is_sharded = self.deployments.get(name).is_some_and(|known| known.sharding.is_some());
+        let of_all = self.snapshots_of_deployment(name).map(|(_, snapshot)| snapshot);
+        let of_all = of_all.filter(|snapshot| snapshot.checkpoint.is_some() == is_sharded);
+        let later = of_all
+            .filter_map(|snapshot| snapshot.image.as_ref())
+            .filter(|image| image.at.ts > before && image.coverage.filter != former);
+        let at = later.map(|image| image.at.ts).min().unwrap_or(Ts::MAX);
+        Hold {
+            at,
+            window_hours: (at.seconds() - before.seconds()).div_ceil(3600),
+            cause: HoldCause::User,
+            reason: String::new(),
+            placed_ms: 0,
+            released_ms: None,
+        }
     }
 }
 
@@ -65,7 +91,7 @@ fn keeps(hold: &Hold, item: &Item) -> bool {
     match item {
         Item::Deployment(_) => true,
         Item::Snapshot { members, .. } => members.values().any(|snapshot| hold.keeps(snapshot)),
-        Item::Expiry { .. } | Item::Hold { .. } | Item::Window { .. } => false,
+        Item::Expiry { .. } | Item::Hold { .. } | Item::Window { .. } | Item::Filter { .. } => false,
     }
 }
 

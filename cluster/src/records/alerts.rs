@@ -60,8 +60,11 @@ impl Alert {
     }
 }
 
+/// The kind of alert that tells of an event, and so has no condition whose end closes it.
+pub const COPY_ENDED: &str = "copy_ended";
+
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 18] = [
+pub const KINDS: [(&str, &str); 19] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without intervention"),
@@ -89,6 +92,7 @@ pub const KINDS: [(&str, &str); 18] = [
     ("trash", "a deletion is pending in the trash"),
     ("lock_expiring", "the object locks of a store are not extended"),
     ("copy_behind", "a second copy lags, fails or is damaged"),
+    (COPY_ENDED, "no daemon has a second copy in its settings any more"),
     ("channel_failing", "notifications to a channel fail"),
     ("space_low", "a directory of a daemon is nearly full"),
     (

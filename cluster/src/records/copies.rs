@@ -53,4 +53,10 @@ pub struct Reach {
     pub damage: Option<String>,
     /// Since when, and why, some work fails.
     pub problem: Option<(i64, String)>,
+    /// The point in time of its oldest snapshot. Since level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_from: Option<Ts>,
+    /// The first of the snapshots that a user has kept, held or dated, and that it will never get. Since level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacking: Vec<SnapshotId>,
 }

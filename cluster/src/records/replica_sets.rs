@@ -1,9 +1,10 @@
 //! Replica sets: the incarnation, the owner, and the progress of the backup.
 
-use headwater_model::{Epoch, Incarnation, Optime, Phase};
+use headwater_model::{Epoch, Incarnation, NamespaceFilter, Optime, Phase, limits};
 use serde::{Deserialize, Serialize};
 
 use super::nodes::NodeId;
+use crate::text::shorten;
 
 /// The backup of one replica set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,4 +76,39 @@ pub struct ImageRef {
     pub collections: u64,
     /// Bytes of BSON it holds.
     pub logical_bytes: u64,
+    /// What it leaves out. Since level 4; earlier images do not say.
+    #[serde(default, skip_serializing_if = "Coverage::is_everything")]
+    pub coverage: Coverage,
+}
+
+/// Which collections an image does not have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// What its filter keeps, for people; `None` without a filter.
+    pub filter: Option<String>,
+    /// The number of collections that the filter keeps, and that were not copied yet. With any, the image is *incomplete*.
+    pub missing: u64,
+    /// The names of the first of them.
+    pub missing_names: Vec<String>,
+}
+
+impl Coverage {
+    /// The coverage of an image with this filter, which lacks these collections. Its size is limited, since commands carry it.
+    pub fn new(filter: &NamespaceFilter, mut missing: impl Iterator<Item = impl ToString>) -> Coverage {
+        let named = missing.by_ref().take(limits::COLLECTIONS_NAMED);
+        let missing_names = Vec::from_iter(named.map(|name| name.to_string()));
+        Coverage {
+            filter: Coverage::describe(filter),
+            missing: (missing_names.len() + missing.count()) as u64,
+            missing_names,
+        }
+    }
+
+    pub(crate) fn describe(filter: &NamespaceFilter) -> Option<String> {
+        (!filter.is_empty()).then(|| shorten(&filter.to_string(), limits::FINDING_MAX_BYTES))
+    }
+
+    fn is_everything(&self) -> bool {
+        *self == Coverage::default()
+    }
 }

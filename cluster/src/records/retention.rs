@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) const DAY_MS: i64 = 86_400_000;
+
 /// How long each tier of snapshots is kept. Names and first defaults are those of Ops Manager. 0 switches a tier off.
 /// Keep the order of the fields: format 1 needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use headwater_model::{Incarnation, Ts};
 use serde::{Deserialize, Serialize};
 
 use super::replica_sets::ImageRef;
-use super::retention::Tier;
+use super::retention::{DAY_MS, Tier};
 
 /// An image that is kept, or the request for one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,9 @@ pub struct Snapshot {
     /// Why its data may not fit together with the snapshots of the other members.
     #[serde(default)]
     pub possibly_inconsistent: Option<String>,
+    /// When its tiers end, if a user has chosen another expiry. Since level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiers_end_ms: Option<i64>,
 }
 
 /// The reason of a snapshot that a user requested.
@@ -58,13 +61,25 @@ impl Snapshot {
             keep: false,
             checkpoint: None,
             possibly_inconsistent: None,
+            tiers_end_ms: None,
         }
     }
 
     /// Keeps it at least as long as these values would.
-    pub(crate) fn extend(&mut self, keep: bool, expires_ms: Option<i64>) {
+    pub fn extend(&mut self, keep: bool, expires_ms: Option<i64>) {
         self.keep |= keep;
         self.expires_ms = self.expires_ms.zip(expires_ms).map(|(own, other)| own.max(other));
+    }
+
+    /// Its expiry, if a user has chosen it. Before level 4 that was not recorded, but tiers end whole days after the completion.
+    pub fn chosen_expiry_ms(&self) -> Option<i64> {
+        let (completed_ms, expires_ms) = self.completed_ms.zip(self.expires_ms)?;
+        (self.tiers_end_ms.is_some() || expires_ms.saturating_sub(completed_ms) % DAY_MS != 0).then_some(expires_ms)
+    }
+
+    /// The number of collections that it should have, and lacks.
+    pub fn missing(&self) -> u64 {
+        self.image.as_ref().map_or(0, |image| image.coverage.missing)
     }
 
     /// Whether it belongs to the schedule. Other snapshots get the base tier only.

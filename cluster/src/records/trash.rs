@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_model::{DataKeyId, DeploymentName, SnapshotId, WrappedKey};
+use headwater_model::{DataKeyId, DeploymentName, NamespaceFilter, SnapshotId, Ts, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::CatalogEntry;
@@ -145,6 +145,15 @@ pub enum Item {
         /// Its length.
         hours: u32,
     },
+    /// The filter that a deployment had before collections left its backup. Since level 4.
+    Filter {
+        /// The filter.
+        former: NamespaceFilter,
+        /// Those collections, for people.
+        leaving: String,
+        /// A position before the change, which takes effect only with the source's next entry.
+        before: Ts,
+    },
 }
 
 impl Item {
@@ -156,6 +165,7 @@ impl Item {
             Item::Expiry { .. } => "expiry",
             Item::Hold { .. } => "hold",
             Item::Window { .. } => "window",
+            Item::Filter { .. } => "filter",
         }
     }
 
@@ -167,6 +177,9 @@ impl Item {
             Item::Expiry { id, .. } => format!("snapshot {id} was set to expire earlier"),
             Item::Hold { number, .. } => format!("hold {number} was released"),
             Item::Window { hours } => format!("the point-in-time window of {hours} h was shortened"),
+            Item::Filter { leaving, .. } => {
+                format!("the filter was changed, so these collections leave the backup: {leaving}")
+            }
         }
     }
 

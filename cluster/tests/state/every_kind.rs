@@ -224,6 +224,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
                 include: Vec::new(),
                 exclude: vec!["shop.logs".to_owned().try_into().unwrap()],
             },
+            leaving: None,
         },
         Command::RecordSourceId {
             set: set(),

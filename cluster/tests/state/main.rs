@@ -17,6 +17,7 @@ mod laws;
 mod leases;
 mod nodes;
 mod placement;
+mod promises;
 mod replica_sets;
 mod restores;
 mod retention;

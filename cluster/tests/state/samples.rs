@@ -38,6 +38,7 @@ pub fn image(seconds: u32) -> ImageRef {
         documents: 1000,
         collections: 3,
         logical_bytes: 1 << 20,
+        coverage: Default::default(),
     }
 }
 

@@ -62,6 +62,11 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
               {reason}
             </Notice>
           ))}
+          {view.warnings?.map((warning) => (
+            <Notice key={warning} tone="warning">
+              {warning}
+            </Notice>
+          ))}
           {behind && <Notice tone="warning">{behindText(behind)}</Notice>}
           <OtherAlerts name={view.name} />
           <nav class="tabs" aria-label="Deployment">

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { SnapshotView, Timeline } from "../../generated/api";
+import type { MissingCollections, SnapshotView, Timeline } from "../../generated/api";
 import { formatBytes, formatTime, formatZoned, toMs } from "../model/format";
 import { parseTime } from "../model/instant";
 import { isLastSound } from "../model/losses";
@@ -32,6 +32,16 @@ function retentionText(reason: string, { tiers }: SnapshotView) {
   if (reason === "it is the last good one") return "it is the newest usable one";
   const tier = tiers.at(-1)?.replace("base", "standard");
   return tier && reason === "its date has not come" ? `${tier} retention` : reason;
+}
+
+/** What a snapshot leaves out on purpose. */
+function scopeText({ replica_set, filter }: SnapshotView, hasAllMembers: boolean): string {
+  return [!hasAllMembers && `only ${replica_set}`, filter && `keeps ${filter}`].filter(Boolean).join(", ");
+}
+
+function missingText({ count, names }: MissingCollections): string {
+  const more = count > names.length ? ` and ${count - names.length} more` : "";
+  return `It lacks ${names.join(", ")}${more}, which were not copied yet.`;
 }
 
 export function SnapshotsTab() {
@@ -71,6 +81,7 @@ export function SnapshotsTab() {
                   <Detailed detail={row.id}>
                     {row.complete ? <Time of={row.at} /> : <Badge tone="info">being taken</Badge>}{" "}
                     {row.damaged && <Badge tone="bad">damaged</Badge>}
+                    {row.missing && <Badge tone="warning">incomplete</Badge>}
                   </Detailed>
                 ),
                 Size: (row) =>
@@ -80,7 +91,7 @@ export function SnapshotsTab() {
                     </Detailed>
                   ) : null,
                 Reason: (row) => (
-                  <Detailed detail={!showsAll(row) && `only ${row.replica_set}`}>
+                  <Detailed detail={scopeText(row, showsAll(row))}>
                     {REASONS[row.reason] ?? row.reason}
                   </Detailed>
                 ),
@@ -92,6 +103,7 @@ export function SnapshotsTab() {
               }}
               remark={(row) =>
                 row.damaged ??
+                (row.missing && missingText(row.missing)) ??
                 row.possibly_inconsistent ??
                 row.waits_for ??
                 (row.differed_until &&

@@ -31,10 +31,11 @@ function Copy({ copy }: { copy: CopyView }) {
         rows={copy.replica_sets}
         id={(set) => set.name}
         empty="Nothing is backed up yet."
-        remark={(set) => set.problem}
+        remark={(set) => set.problem ?? (set.lacking && `It lacks the kept or held snapshots ${set.lacking.join(", ")}.`)}
         columns={{
           "Replica set": (set) => <span class="name">{set.name}</span>,
           Snapshots: (set) => set.snapshots,
+          "Oldest snapshot": (set) => <Time of={set.restorable_from} />,
           "Restorable to": (set) => (set.restorable_to ? <Time of={set.restorable_to} /> : "nothing yet"),
         }}
       />

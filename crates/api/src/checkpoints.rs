@@ -55,6 +55,8 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         at: checkpoint.at().map(Position::from),
         created: rfc3339(checkpoint.asked_ms),
         complete: false,
+        filter: None,
+        missing: None,
         logical_bytes: 0,
         stored_bytes: 0,
         documents: 0,
@@ -124,6 +126,11 @@ pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, Snaps
                 whole.collections += view.collections;
                 whole.damaged = whole.damaged.take().or(view.damaged);
                 whole.differed_until = whole.differed_until.max(view.differed_until);
+                whole.filter = whole.filter.take().or(view.filter);
+                match (&mut whole.missing, view.missing) {
+                    (Some(known), Some(more)) => known.count += more.count,
+                    (known, more) => *known = known.take().or(more),
+                }
                 whole.members.push(view.replica_set);
             }
             None => all.push((

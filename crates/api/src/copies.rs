@@ -15,6 +15,8 @@ pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
             name: set.clone(),
             snapshots: reach.snapshots,
             last_snapshot: reach.newest.map(|(.., id)| id),
+            restorable_from: reach.restorable_from.map(Into::into),
+            lacking: reach.lacking,
             restorable_to: reach.restorable_to.map(Into::into),
             problem: copy.lack(state, set, 0, now_ms),
         }

@@ -1,20 +1,24 @@
 //! Deployments, as users add, change and remove them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::future::join_all;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::source_guard;
 use headwater_backup::base::submit::{submit, submit_by};
+use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::node::trash::Eraser;
 use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
 use headwater_cluster::{Command, Deployment, Level, State, holds};
-use headwater_model::{DeploymentName, KeyName, NamespaceFilter, limits, redact};
+use headwater_model::{DeploymentName, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::objects::tidied;
 
-use crate::router::Router;
+use crate::router::{Router, SHORT};
 use crate::status::StatusViews;
 
 /// The shortest interval between snapshots that users can set.
@@ -65,7 +69,7 @@ impl Deployments {
 
     /// Adds a deployment; an agent begins with it at its next orders. If the deployment exists, it gets the connection
     /// string, as by [`Deployments::change_source`].
-    pub async fn add_deployment(&self, request: AddDeployment) -> Result<DeploymentView, Refusal> {
+    pub async fn add_deployment(&self, request: AddDeployment, by: &KeyName) -> Result<DeploymentView, Refusal> {
         let uri = self.checked_uri(&request.uri)?;
         request
             .filter
@@ -105,13 +109,19 @@ impl Deployments {
             // Without a filter, daemons of earlier releases can read the command.
             filter: request
                 .filter
-                .filter(|filter| !filter.is_empty() || state.filter_of(&name).is_some()),
+                .clone()
+                .filter(|filter| !filter.is_empty() && known.is_none()),
         };
         submit(&self.ctx.control, command).await?;
         if request.stop_balancer {
             set_stop_balancer(&self.ctx, &name, true).await?;
         }
-        self.deployment(&name).await
+        let is_change =
+            |filter: &NamespaceFilter| known.is_some_and(|known| known.filter.clone().unwrap_or_default() != *filter);
+        match request.filter.filter(is_change) {
+            Some(filter) => self.set_filter(&name, filter, by).await,
+            None => self.deployment(&name).await,
+        }
     }
 
     /// Changes the connection string of a deployment that is added again. All other settings in the request must match
@@ -203,7 +213,12 @@ impl Deployments {
     }
 
     /// Changes which collections are backed up. Earlier points in time keep what they have.
-    pub async fn set_filter(&self, name: &DeploymentName, filter: NamespaceFilter) -> Result<DeploymentView, Refusal> {
+    pub async fn set_filter(
+        &self,
+        name: &DeploymentName,
+        filter: NamespaceFilter,
+        by: &KeyName,
+    ) -> Result<DeploymentView, Refusal> {
         filter.check().map_err(Refusal::invalid)?;
         let mut agents = self
             .deployment(name)
@@ -219,14 +234,35 @@ impl Deployments {
             );
             return Err(Refusal::new(RefusalKind::Conflict, message));
         }
-        self.change_deployment(
-            name,
-            Command::SetFilter {
-                name: name.clone(),
-                filter,
-            },
-        )
-        .await
+        let leaving = self.leaving(name, &filter).await;
+        let has_trash = self.ctx.control.state().level >= Level::FOURTH;
+        let command = Command::SetFilter {
+            name: name.clone(),
+            filter,
+            leaving: leaving.clone().filter(|_| has_trash),
+        };
+        submit_by(&self.ctx, by, command).await?;
+        let view = self.deployment(name).await?;
+        Ok(DeploymentView { leaving, ..view })
+    }
+
+    /// The collections that would leave the backup with a filter, for people; `None` if none would.
+    async fn leaving(&self, name: &DeploymentName, filter: &NamespaceFilter) -> Option<String> {
+        let present = self.ctx.control.state().filter_of(name).cloned().unwrap_or_default();
+        if filter.is_empty() || *filter == present {
+            return None;
+        }
+        let ask = async |set: ReplicaSetId| -> Option<BTreeSet<String>> {
+            let question = PeerRequest::Leaving(set.clone(), filter.clone());
+            self.router.call_owner(&set, question, Bytes::new(), SHORT).await.ok()?
+        };
+        let answers = join_all(self.ctx.sets_of(name).into_iter().map(ask)).await;
+        let names: BTreeSet<&String> = answers.iter().flatten().flatten().collect();
+        match names.len() {
+            0 if answers.contains(&None) => Some("any that the new filter does not keep".to_owned()),
+            0 => None,
+            count => Some(readable::some_of(names, count)),
+        }
     }
 
     /// Changes a deployment by a command that needs no decision here, and shows the result.

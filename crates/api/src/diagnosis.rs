@@ -1,12 +1,14 @@
 //! Tests a whole installation, and collects reports for support. Every node tests its own machine and its links to the
 //! others, and an agent logs in at each source again, so that faults show which open connections and caches still hide.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::node::rpc::{self, PeerRequest};
+use headwater_backup::node::shared_settings::SharedSettings;
 use headwater_cluster::trash::Deletions;
 use headwater_cluster::{Deployment, NodeId};
 use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
@@ -51,6 +53,7 @@ impl Doctor {
         let (nodes, deployments) = futures::future::join(join_all(nodes), join_all(deployments)).await;
         let mut found = vec![of_cluster(&self.cluster.cluster()), of_trash(&state.deletions)];
         found.extend(nodes.into_iter().chain(deployments).flatten());
+        found.extend(self.diagnose_settings().await);
         if state.deployments.is_empty() {
             let nothing = Diagnosis::new("backup", "cluster", "no deployment is backed up");
             found.push(nothing.warning("run `headwater deployment add NAME --uri …`"));
@@ -62,6 +65,19 @@ impl Doctor {
             );
         }
         found
+    }
+
+    /// Compares the settings of the daemons that answer.
+    async fn diagnose_settings(&self) -> Vec<Diagnosis> {
+        let others = SharedSettings::of_others(&self.ctx).await.into_iter();
+        let mut all = BTreeMap::from_iter(others.filter_map(|(node, settings)| Some((node, settings?))));
+        all.insert(self.ctx.node, SharedSettings::of(&self.ctx.tuning));
+        let found = |text: String| Diagnosis::new("settings", "cluster", text);
+        let help = "give every daemon the same value, or a failover changes it";
+        match SharedSettings::differences(&all) {
+            none if none.is_empty() && all.len() > 1 => vec![found(format!("{} daemons agree", all.len()))],
+            differences => differences.into_iter().map(|text| found(text).warning(help)).collect(),
+        }
     }
 
     /// The report of every node.
@@ -228,6 +244,11 @@ fn of_backup(view: &DeploymentView) -> Vec<Diagnosis> {
     {
         found.push(Diagnosis::new("backup", &view.name, "the deployment is protected"));
     }
+    let warned = view
+        .warnings
+        .iter()
+        .map(|text| Diagnosis::new("backup", &view.name, text));
+    found.extend(warned.map(|found| found.warning(format!("see `headwater deployment show {}`", view.name))));
     for set in &view.replica_sets {
         let Some(clocks) = &set.clocks else { continue };
         let subject = set.name.to_string();

@@ -37,6 +37,7 @@ mod status;
 mod survey;
 mod trash;
 mod undo;
+mod warnings;
 
 use std::sync::{Arc, Weak};
 

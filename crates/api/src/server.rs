@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use headwater_actors::node::Node;
 use headwater_backup::node::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
+use headwater_backup::node::shared_settings::SharedSettings;
 use headwater_backup::replica_set::health;
 use headwater_host::Serve;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
@@ -91,6 +92,17 @@ impl Server {
             }
             PeerRequest::TrySource(order) => value(agents.try_source(order).await),
             PeerRequest::TestChannels => value(api.alerts.test_channels_here().await),
+            PeerRequest::Leaving(set, next) => {
+                let present = ctx
+                    .control
+                    .state()
+                    .filter_of(set.deployment())
+                    .cloned()
+                    .unwrap_or_default();
+                let names = ownership.set(&set).await?.live_status.collections();
+                value(names.map(|names| present.leaving(&next, &names)))
+            }
+            PeerRequest::Settings => value(SharedSettings::of(&ctx.tuning)),
             PeerRequest::Diagnose => value(api.diagnosis.diagnose_here().await),
             PeerRequest::Report => value(api.diagnosis.report_here().await),
             PeerRequest::Actors(only) => value(self.node.tree.views(only.as_ref())),

@@ -15,16 +15,16 @@ use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::admin::{
-    DeploymentState, DeploymentView, Position, Range, SnapshotView, Timeline, TimelineRange,
+    DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::redact;
 use headwater_restore::plan::{Base, ContiguousRange, Restorable};
 
-use crate::checkpoints;
 use crate::keys::encryption_view;
 use crate::router::Router;
 use crate::schedule::{explain, tier_text};
+use crate::{checkpoints, warnings};
 
 /// The state of the backups, and what can be restored.
 pub struct StatusViews {
@@ -61,6 +61,8 @@ impl StatusViews {
             stop_balancer: deployment.balancer.stop,
             encryption: deployment.key.as_ref().map(encryption_view),
             backup: Some(health),
+            warnings: warnings::of_deployment(&state, name, &replica_sets),
+            leaving: None,
             replica_sets,
             filter: deployment.filter.clone().unwrap_or_default(),
         })
@@ -223,6 +225,13 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
         at: image.map(|i| Position::from(i.at.ts)),
         created: rfc3339(snapshot.completed_ms.unwrap_or(snapshot.asked_ms)),
         complete: image.is_some(),
+        filter: image.and_then(|image| image.coverage.filter.clone()),
+        missing: image
+            .filter(|image| image.coverage.missing > 0)
+            .map(|image| MissingCollections {
+                count: image.coverage.missing,
+                names: image.coverage.missing_names.clone(),
+            }),
         logical_bytes: image.map_or(0, |i| i.logical_bytes),
         stored_bytes: snapshot.stored_bytes,
         documents: image.map_or(0, |i| i.documents),

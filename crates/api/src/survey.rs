@@ -13,7 +13,7 @@ use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::node::sharding;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::health::{self, HealthInputs};
-use headwater_backup::replica_set::live_status::AgentReport;
+use headwater_backup::replica_set::live_status::{AgentReport, Uncovered};
 use headwater_backup::restores::oplog_range;
 use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
@@ -212,9 +212,10 @@ impl StatusViews {
                 state: health.state,
                 troubles: health.troubles,
                 filter: state.filter_of(name).cloned().unwrap_or_default(),
+                warnings: Vec::new(),
             }
         });
-        let deployments = deployments.collect();
+        let mut deployments: Vec<_> = deployments.collect();
         let open_alerts: Vec<_> = self.all_alerts(&state, &survey);
         let open_alerts: Vec<_> = open_alerts.into_iter().filter(|alert| alert.ended.is_none()).collect();
         let mut messages: Vec<String> = open_alerts.iter().map(|alert| alert.text.clone()).collect();
@@ -228,10 +229,17 @@ impl StatusViews {
             days: locks.days,
             until: locks.until_ms().map(headwater_cluster::times::rfc3339),
         });
+        let replica_sets = survey.into_statuses(self, &state);
+        for sets in replica_sets.chunk_by(|a, b| a.name.deployment() == b.name.deployment()) {
+            let name = sets[0].name.deployment();
+            if let Ok(at) = deployments.binary_search_by(|one| one.name.cmp(name)) {
+                deployments[at].warnings = crate::warnings::of_deployment(&state, name, sets);
+            }
+        }
         Ok(Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             deployments,
-            replica_sets: survey.into_statuses(self, &state),
+            replica_sets,
             alerts: messages,
             open_alerts,
             locks: locks.collect(),
@@ -338,6 +346,7 @@ impl StatusViews {
             agent: None,
             clocks: None,
             unknown_options: Vec::new(),
+            unmatched_patterns: None,
             storage: None,
             integrity: crate::checks::integrity_status(state, id, self.ctx.now_ms()),
         }
@@ -423,7 +432,7 @@ impl StatusViews {
             .any(|condition| condition.state == BackupState::Stopped)
         {
             conditions.extend(facts.conditions());
-            if let Some((since, text)) = set.live_status.uncovered() {
+            if let Some((since, Uncovered::Missing(text) | Uncovered::Everything(text))) = set.live_status.uncovered() {
                 conditions.push(Condition::hindered(
                     facts.now_ms - since.elapsed().as_millis() as i64,
                     text,
@@ -460,6 +469,14 @@ impl StatusViews {
             }),
             clocks: report.clocks,
             unknown_options: set.live_status.unknown_options(),
+            unmatched_patterns: state.filter_of(id.deployment()).zip(set.live_status.collections()).map(
+                |(filter, names)| {
+                    filter
+                        .unmatched(&names)
+                        .map(|pattern| pattern.text().to_owned())
+                        .collect()
+                },
+            ),
             storage: Some(set.storage(&state, oplog, facts.now_ms)),
             ..self.plain_status(&state, id, record, oplog_range)
         })

@@ -129,7 +129,7 @@ impl Exit {
             Exit::Incomplete => (
                 "The restore is partial: the target rejected an index, view or option, --skip-damaged skipped lost \
                  documents, or shards share an _id. Everything else was restored. For an undo: the listed conflicts \
-                 remain.",
+                 remain. For a snapshot: it lacks collections that were not copied yet.",
                 "See `headwater restores show ID` for what is missing and why, and create it in a way that the target accepts.",
             ),
             Exit::Retry => (

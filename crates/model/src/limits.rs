@@ -241,6 +241,10 @@ pub const MARKERS_REMEMBERED: usize = 16;
 pub const COPY_AWAITED_MS: i64 = 3 * 86_400_000;
 /// How long a copy keeps a kept or held snapshot that has vanished from the first store: a month, to restore it after a loss.
 pub const COPY_ORPHAN_KEPT_MS: i64 = 30 * 86_400_000;
+/// How long the alert about a copy that has ended stays open, unless a user acknowledges it: the default delay of the trash.
+pub const COPY_ENDED_ALERT_MS: i64 = 7 * 86_400_000;
+/// Kept snapshots that are named as lacking in a copy, for each replica set. Every transfer records them again.
+pub const COPY_LACKING_NAMED: usize = 16;
 /// By how much more than its interval a copy may lag. With the default interval that makes five minutes.
 pub const COPY_LAG_MAX_MS: i64 = 180_000;
 /// How long a snapshot may wait while the oplog is copied. Restores from the copy only take longer meanwhile.
@@ -391,6 +395,10 @@ const _: () = assert!(
 pub const FILTER_PATTERNS_MAX: usize = 100;
 /// The length of such a pattern: that of the longest namespace.
 pub const FILTER_PATTERN_MAX_BYTES: usize = 255;
+/// Collections that are named where a filter leaves some out, or a snapshot lacks some; the others are only counted.
+pub const COLLECTIONS_NAMED: usize = 5;
+/// How long a snapshot waits for collections that are being copied: enough for some gigabytes.
+pub const SNAPSHOT_AWAITS_COPY_MS: i64 = 120_000;
 
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;

@@ -1,5 +1,7 @@
 //! Which collections of a deployment are backed up.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -63,10 +65,29 @@ impl NamespaceFilter {
             return included(&|pattern| pattern.covers(&name.db))
                 && !self.exclude.iter().any(|pattern| pattern.reaches_into(&name.db));
         }
-        let owner = owner(&name.coll).map(|coll| Namespace::new(&name.db, coll));
-        let matches = |pattern: &Pattern| pattern.matches(owner.as_ref().unwrap_or(name));
+        let name = as_users_see(name);
+        let matches = |pattern: &Pattern| pattern.matches(&name);
         included(&matches) && !self.exclude.iter().any(matches)
     }
+
+    /// The include patterns that match none of these collections.
+    pub fn unmatched<'a>(&'a self, names: &'a [Namespace]) -> impl Iterator<Item = &'a Pattern> {
+        let is_matched = |pattern: &Pattern| names.iter().any(|name| pattern.matches(&as_users_see(name)));
+        self.include.iter().filter(move |pattern| !is_matched(pattern))
+    }
+
+    /// Those of the collections that this filter keeps and the `next` one does not, under the names that users see.
+    pub fn leaving(&self, next: &NamespaceFilter, names: &[Namespace]) -> BTreeSet<String> {
+        let lasting = names
+            .iter()
+            .filter(|name| name.is_kept() && name.db != "config" && !is_transient(&name.coll));
+        let leaving = lasting.filter(|name| self.includes(name) && !next.includes(name));
+        leaving.map(|name| as_users_see(name).to_string()).collect()
+    }
+}
+
+fn as_users_see(name: &Namespace) -> Cow<'_, Namespace> {
+    owner(&name.coll).map_or(Cow::Borrowed(name), |coll| Cow::Owned(Namespace::new(&name.db, coll)))
 }
 
 /// The collection that users see, for the buckets of a time series and the state of an encrypted collection.
@@ -133,6 +154,23 @@ mod tests {
         ] {
             assert_eq!(filter.includes(&Namespace::parse(name).unwrap()), is_included, "{name}");
         }
+    }
+
+    #[test]
+    fn patterns_and_changes_are_judged_by_the_names_that_users_see() {
+        let names = [
+            "shop.orders",
+            "shop.system.buckets.prices",
+            "shop.tmp.agg_out.1",
+            "admin.system.users",
+        ];
+        let names = names.map(|name| Namespace::parse(name).unwrap());
+        let misspelt = filter("shop.orders shop.prices shop.custmers", "");
+        let unmatched = Vec::from_iter(misspelt.unmatched(&names).map(Pattern::text));
+        assert_eq!(unmatched, ["shop.custmers"]);
+        let (all, narrow) = (filter("", ""), filter("shop.orders", ""));
+        assert_eq!(Vec::from_iter(all.leaving(&narrow, &names)), ["shop.prices"]);
+        assert!(narrow.leaving(&all, &names).is_empty() && all.leaving(&filter("", "*.cache"), &names).is_empty());
     }
 
     #[test]

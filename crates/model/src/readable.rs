@@ -29,6 +29,16 @@ pub fn seconds(count: u64) -> String {
     }
 }
 
+/// The first of `count` names, and how many are left out.
+pub fn some_of(names: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
+    let named = names.into_iter().take(crate::limits::COLLECTIONS_NAMED);
+    let named = Vec::from_iter(named.map(|name| name.to_string()));
+    match count.saturating_sub(named.len()) {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

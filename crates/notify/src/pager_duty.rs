@@ -82,7 +82,7 @@ fn severity(kind: &str) -> &'static str {
         "damage" | "history_differs" | "loss" => "critical",
         // Backups can be restored, but more slowly or with less certainty than they should.
         "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
-        | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "channel_failing" => "warning",
+        | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "copy_ended" | "channel_failing" => "warning",
         TEST => "info",
         // What is written now is not backed up, or soon will not be.
         _ => "error",
@@ -199,6 +199,7 @@ mod tests {
             ("trash", "warning"),
             ("lock_expiring", "warning"),
             ("copy_behind", "warning"),
+            ("copy_ended", "warning"),
             ("channel_failing", "warning"),
             ("space_low", "warning"),
             ("unknown_option", "warning"),

@@ -105,6 +105,12 @@ pub struct DeploymentView {
     /// The collections that are backed up; missing if all are.
     #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
     pub filter: NamespaceFilter,
+    /// What may be a mistake although the backup works, such as an include pattern that matches nothing; one sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// In the answer that changes the filter: the collections that leave the backup, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leaving: Option<String>,
 }
 
 /// The state of a backup, with the reasons.
@@ -205,6 +211,9 @@ pub struct ReplicaSetStatus {
     /// Fields of the last day's `collMod` entries that this release does not know, and ignores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown_options: Vec<String>,
+    /// The include patterns of the filter that match no collection here; missing while the collections are not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmatched_patterns: Option<Vec<String>>,
     /// The space that the backup takes in the store; `null` if the node that does the work does not answer.
     #[serde(default)]
     pub storage: Option<StorageView>,
@@ -299,6 +308,22 @@ impl std::fmt::Display for Behind {
     }
 }
 
+/// The collections that a snapshot lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MissingCollections {
+    /// Their number. In a sharded cluster, a collection counts once for each shard that lacks it.
+    pub count: u64,
+    /// The names of the first ones.
+    pub names: Vec<String>,
+}
+
+impl std::fmt::Display for MissingCollections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&headwater_model::readable::some_of(&self.names, self.count as usize))
+    }
+}
+
 /// A snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -313,8 +338,14 @@ pub struct SnapshotView {
     pub at: Option<Position>,
     /// When it was completed, or requested if it is not complete, as RFC 3339.
     pub created: String,
-    /// Whether it can be restored.
+    /// Whether it can be restored. It may still lack collections: see `missing`.
     pub complete: bool,
+    /// What its filter keeps, for people; missing without a filter, and in snapshots from before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+    /// The collections that its filter keeps, and that were not copied yet. With any, the snapshot is *incomplete*.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingCollections>,
     /// The size of its documents as BSON, in bytes.
     pub logical_bytes: u64,
     /// Bytes that were stored for this snapshot and are not shared with earlier ones.
@@ -426,6 +457,9 @@ pub struct DeploymentStatus {
     /// The collections that are backed up; missing if all are.
     #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
     pub filter: NamespaceFilter,
+    /// What may be a mistake although the backup works; one sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The nodes of the cluster, as seen by the node that answers.

@@ -31,6 +31,12 @@ pub struct CopiedSet {
     pub snapshots: u64,
     /// The newest one.
     pub last_snapshot: Option<SnapshotId>,
+    /// The point in time of the oldest one.
+    #[serde(default)]
+    pub restorable_from: Option<Position>,
+    /// Snapshots that are kept, held or dated in the first store, and that the copy will never get; at most 16.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacking: Vec<SnapshotId>,
     /// The newest point in time that can be restored from the copy; `null` before the first snapshot.
     pub restorable_to: Option<Position>,
     /// Why the copy is behind, or what is damaged in it.

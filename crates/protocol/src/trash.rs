@@ -26,7 +26,7 @@ pub struct TrashEntryView {
     pub id: u64,
     /// The deployment that it concerns.
     pub deployment: DeploymentName,
-    /// `deployment`, `snapshot`, `expiry`, `hold` or `window`.
+    /// `deployment`, `snapshot`, `expiry`, `hold`, `window` or `filter`.
     pub kind: String,
     /// What happened, for people.
     pub what: String,

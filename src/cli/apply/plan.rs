@@ -50,6 +50,8 @@ pub struct Entry {
     pub action: Action,
     pub changes: Vec<Change>,
     pub notes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     pub errors: Vec<String>,
     pub applied: bool,
     /// These hold the password.
@@ -121,6 +123,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
             Some(_) => Action::Unchanged,
         },
         changes,
+        warnings: Vec::new(),
         notes,
         errors: current.map_or_else(Vec::new, |current| conflicts(wanted, current)),
         applied: false,

@@ -31,6 +31,7 @@ impl Report {
                 None => format!("  {key}: {to}"),
             }));
             lines.extend(entry.notes.iter().map(|note| format!("  note: {note}")));
+            lines.extend(entry.warnings.iter().map(|warning| format!("  warning: {warning}")));
             lines.extend(entry.errors.iter().map(|error| format!("  error: {error}")));
         }
         lines.extend(

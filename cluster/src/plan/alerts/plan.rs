@@ -6,7 +6,8 @@ use headwater_model::limits;
 
 use super::evaluate::{AlertInputs, Trouble};
 use crate::command::Command;
-use crate::records::alerts::Alert;
+use crate::records::alerts::{Alert, COPY_ENDED};
+use crate::records::copies::StoreCopy;
 use crate::records::levels::Level;
 use crate::state::State;
 use crate::text::shorten;
@@ -44,13 +45,26 @@ pub fn plan(state: &State, inputs: &AlertInputs, troubles: &[Trouble], now_ms: i
         }
     }
     let open = state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none());
-    for (id, _) in open.filter(|(id, alert)| !now.contains_key(id.as_str()) && is_seen(state, inputs, alert)) {
+    let is_over = |alert: &Alert| match alert.kind.as_str() {
+        COPY_ENDED => is_end_of_copy_known(state, alert, now_ms),
+        _ => is_seen(state, inputs, alert),
+    };
+    for (id, _) in open.filter(|(id, alert)| !now.contains_key(id.as_str()) && is_over(alert)) {
         commands.push(Command::EndAlert {
             id: id.clone(),
             ended_ms: now_ms,
         });
     }
     commands
+}
+
+/// Whether a user has acknowledged the end of a copy or replaced it, or has had a week to do so.
+fn is_end_of_copy_known(state: &State, alert: &Alert, now_ms: i64) -> bool {
+    let is_back =
+        |(name, copy): (&String, &StoreCopy)| format!("copy {name}") == alert.subject && copy.added_ms > alert.begun_ms;
+    alert.acknowledged.is_some()
+        || state.copies.iter().any(is_back)
+        || now_ms.saturating_sub(alert.begun_ms) >= limits::COPY_ENDED_ALERT_MS
 }
 
 /// Whether the subject of an alert can be judged now, or is gone.

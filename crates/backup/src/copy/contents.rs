@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_cluster::catalog::{Catalog, CatalogEntry, add_pieces, forget, pieces_of};
 use headwater_cluster::copies::{Rank, rank};
-use headwater_cluster::trash::{Item, Remains};
+use headwater_cluster::trash::{Item, Remains, TrashEntry};
 use headwater_cluster::{ImageRef, ReplicaSet, Retention, Snapshot, State, checkpoints, holds, retention};
 use headwater_model::{DeploymentName, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, limits};
 use headwater_restore::plan::ContiguousRange;
@@ -29,6 +29,12 @@ pub struct Group {
     pub members: BTreeMap<ReplicaSetId, Snapshot>,
 }
 
+/// Gives a snapshot of a copy the later of the end of its tiers there and the date that a user has chosen.
+fn set_expiry(snapshot: &mut Snapshot, own_ms: Option<i64>, chosen_ms: Option<i64>) {
+    snapshot.expires_ms = own_ms.max(chosen_ms);
+    snapshot.tiers_end_ms = own_ms.filter(|_| chosen_ms > own_ms);
+}
+
 impl Contents {
     /// The contents of the first store. What is in the trash counts as not deleted, but a removed deployment has no name.
     pub fn of_first(state: &State) -> Contents {
@@ -41,7 +47,7 @@ impl Contents {
                 .collect(),
         );
         // A snapshot may have been released before it was deleted.
-        for entry in state.trash.values().rev() {
+        for (number, entry) in state.trash.iter().rev() {
             let (directory, state) = (&entry.directory, &mut first.state);
             let sets: Vec<_> = state.sets_of(directory).cloned().collect();
             match &entry.item {
@@ -51,13 +57,11 @@ impl Contents {
                         state.snapshots.insert((set.clone(), id.clone()), snapshot.clone());
                     }
                 }
-                Item::Expiry { id, keep, .. } => {
+                Item::Expiry { id, keep, expires_ms } => {
                     for set in sets {
-                        state
-                            .snapshots
-                            .get_mut(&(set, id.clone()))
-                            .into_iter()
-                            .for_each(|known| known.keep |= keep);
+                        if let Some(known) = state.snapshots.get_mut(&(set, id.clone())) {
+                            known.extend(*keep, *expires_ms);
+                        }
                     }
                 }
                 Item::Hold { number, hold } => {
@@ -69,6 +73,17 @@ impl Contents {
                         .insert(*number, hold.clone())
                 }
                 Item::Window { .. } => {}
+                Item::Filter { .. } => {
+                    // Its delay is counted in the first store, and must not change the catalog of a copy.
+                    let left_ms = entry.delay_ms;
+                    state.trash.insert(
+                        *number,
+                        TrashEntry {
+                            left_ms,
+                            ..entry.clone()
+                        },
+                    );
+                }
             }
         }
         first
@@ -108,6 +123,11 @@ impl Contents {
         (own.recoveries, own.last_epoch, own.last_restore) =
             (control.recoveries, control.last_epoch, control.last_restore);
         own.deletions.delay_s = control.deletions.delay_s;
+        // The planner keeps the last point in time of a former filter by its entry.
+        own.trash.clone_from(&first.state.trash);
+        let known = own.deployments.clone();
+        own.trash.retain(|_, entry| known.contains_key(&entry.directory));
+        own.deletions.last_id = own.trash.keys().copied().fold(own.deletions.last_id, u64::max);
         let mut taken: BTreeSet<DeploymentName> = first.names.values().cloned().collect();
         for (directory, name) in &mut self.names {
             let stem = &name.as_str()[..name.as_str().len().min(limits::NAME_MAX_BYTES / 2)];
@@ -193,12 +213,18 @@ impl Contents {
             let Some(snapshot) = own.snapshots.get_mut(&key) else {
                 continue;
             };
-            let keep = theirs.snapshots.get(&key).map(|theirs| theirs.keep);
+            let theirs = theirs.snapshots.get(&key);
+            let mut own_ms = snapshot.tiers_end_ms.or(snapshot.expires_ms);
             // No release was seen, so the first store may have lost it.
-            if lost_a_hold || snapshot.keep && keep.is_none() {
-                snapshot.expires_ms = snapshot.expires_ms.max(Some(now_ms + limits::COPY_ORPHAN_KEPT_MS));
+            if lost_a_hold || snapshot.keep && theirs.is_none() {
+                own_ms = own_ms.max(Some(now_ms + limits::COPY_ORPHAN_KEPT_MS));
             }
-            snapshot.keep = keep == Some(true);
+            snapshot.keep = theirs.is_some_and(|theirs| theirs.keep);
+            set_expiry(
+                snapshot,
+                own_ms,
+                theirs.map_or(snapshot.expires_ms, Snapshot::chosen_expiry_ms),
+            );
         }
     }
 
@@ -276,22 +302,48 @@ impl Contents {
             .any(|set| self.wanted(first, set).iter().skip(1).any(|later| later.id == group.id))
     }
 
-    /// Adds snapshots whose blocks, images and oplog are in the copy. They expire by the retention of the copy.
-    pub fn admit(&mut self, group: Group) {
-        for (set, mut snapshot) in group.members {
-            let key = (set.clone(), group.id.clone());
-            let is_newest = rank(&group.id, &snapshot) > self.newest(&set);
-            if let Some(record) = self.state.replica_sets.get_mut(&set).filter(|_| is_newest) {
+    /// Adds snapshots whose blocks, images and oplog are in the copy. They expire by the retention of the copy, unless a user has
+    /// chosen a later date.
+    pub fn admit(&mut self, Group { id, mut members }: Group) {
+        let mut chosen = Vec::new();
+        for (set, snapshot) in &mut members {
+            let is_newest = rank(&id, snapshot) > self.newest(set);
+            if let Some(record) = self.state.replica_sets.get_mut(set).filter(|_| is_newest) {
                 record.source_id.take_if(|_| record.incarnation != snapshot.incarnation);
                 (record.incarnation, record.phase) = (snapshot.incarnation, Phase::Complete);
                 record.consistent_from = snapshot.image.as_ref().map(|image| image.at);
                 record.recovery_image.clone_from(&snapshot.image);
             }
-            let completed_ms = snapshot.completed_ms.unwrap_or(snapshot.asked_ms);
-            let tags = retention::tags(&self.state, &set, Some(&snapshot), completed_ms);
-            (snapshot.tiers, snapshot.expires_ms) = (tags.tiers, Some(tags.expires_ms));
-            self.state.snapshots.insert(key, snapshot);
+            chosen.push(((set.clone(), id.clone()), snapshot.chosen_expiry_ms()));
+            snapshot.completed_ms.get_or_insert(snapshot.asked_ms);
+            snapshot.expires_ms = None;
         }
+        retention::add_complete(&mut self.state, &id, members);
+        for (key, chosen_ms) in chosen {
+            if let Some(snapshot) = self.state.snapshots.get_mut(&key) {
+                set_expiry(snapshot, snapshot.expires_ms, chosen_ms);
+            }
+        }
+    }
+
+    /// The snapshots that a user has kept, held or dated in the first store, and that the copy neither has nor will get: it began
+    /// later, or they had expired in it by then.
+    pub fn lacking(&self, first: &Contents, set: &ReplicaSetId, now_ms: i64) -> Vec<SnapshotId> {
+        let (newest, first) = (self.newest(set), &first.state);
+        let is_promised = |snapshot: &Snapshot| {
+            snapshot.keep
+                || snapshot.chosen_expiry_ms() > Some(now_ms)
+                || holds::active(first, set.deployment()).any(|(_, hold)| hold.keeps(snapshot))
+        };
+        let lacking = first.snapshots_of(set).filter(|(key, snapshot)| {
+            rank(&key.1, snapshot).is_some_and(|rank| Some(rank) < newest)
+                && !self.state.snapshots.contains_key(key)
+                && is_promised(snapshot)
+        });
+        lacking
+            .map(|((_, id), _)| id.clone())
+            .take(limits::COPY_LACKING_NAMED)
+            .collect()
     }
 
     /// Removes the expired snapshots and oplog of a replica set; the members of a checkpoint go together. `tips` has the

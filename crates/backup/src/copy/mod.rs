@@ -19,7 +19,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
-use headwater_cluster::copies::CopyCommand;
+use headwater_cluster::copies::{self, CopyCommand};
 use headwater_cluster::{Command, Level};
 use headwater_model::limits;
 use headwater_store::objects::StoreError;
@@ -29,6 +29,7 @@ use crate::base::context::NodeContext;
 use crate::base::copies::CopyTarget;
 use crate::base::work::{Fault, NextStep, Work};
 use crate::history;
+use crate::node::shared_settings::SharedSettings;
 pub use claim::has_writer;
 use writer::{Running, Writer};
 
@@ -66,7 +67,7 @@ pub struct CopyWork {
 }
 
 impl CopyWork {
-    /// What the leader needs a worker for: each copy, or `None` if only the records of former ones are to be removed.
+    /// What the leader needs a worker for: each copy, or `None` if it has none although the cluster has.
     pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
         match ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
             true => vec![None],
@@ -84,36 +85,20 @@ impl CopyWork {
         }
     }
 
-    async fn configure(&self) -> Result<(), StoreError> {
-        let setting = |copy: &CopyTarget| (copy.name.clone(), (copy.uri.to_string(), copy.interval.as_secs()));
-        let (copies, state) = (
-            self.ctx.tuning.copies.iter().map(setting).collect::<BTreeMap<_, _>>(),
-            self.ctx.control.state(),
-        );
-        for name in state.copies.keys().filter(|name| !copies.contains_key(*name)) {
-            tracing::warn!(
-                copy = name,
-                "a copy ends, since store.copies of this daemon does not have it"
-            );
+    /// Makes the records follow the settings. Returns whether the record of this worker's copy is of its store.
+    async fn configure(&self) -> Result<bool, StoreError> {
+        let (ctx, state) = (&self.ctx, self.ctx.control.state());
+        let (own, mut others) = (SharedSettings::of(&ctx.tuning).copies, BTreeMap::new());
+        if copies::unknown_to(&state, &own).next().is_some() {
+            let all = SharedSettings::of_others(ctx).await.into_iter();
+            others.extend(all.map(|(node, settings)| (node, settings.map(|settings| settings.copies))));
         }
-        match state
-            .copies
-            .iter()
-            .map(|(name, known)| (name.clone(), (known.store.clone(), known.interval_s)))
-            .eq(copies.clone())
-        {
-            true => Ok(()),
-            false => {
-                record_all(
-                    &self.ctx,
-                    vec![CopyCommand::Configure {
-                        copies,
-                        now_ms: self.ctx.now_ms(),
-                    }],
-                )
-                .await
-            }
+        for command in copies::configure(&ctx.control.state(), (ctx.node, &own), &others, ctx.now_ms()) {
+            let answer = ctx.control.submit(command).await;
+            answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }
+        let is_own = |name: &String| self.target.as_ref().is_some_and(|target| target.name == *name);
+        Ok(!copies::unknown_to(&ctx.control.state(), &own).any(is_own))
     }
 
     /// Runs a round while the job goes on.
@@ -184,8 +169,8 @@ impl Work for CopyWork {
             return Ok(NextStep::After(PAUSE));
         }
         let next = match (self.configure().await, self.target.clone()) {
-            (Ok(()), Some(target)) => self.tend(&target).await,
-            (configured, _) => configured.map(|()| NextStep::Idle),
+            (Ok(true), Some(target)) => self.tend(&target).await,
+            (configured, _) => configured.map(|_| NextStep::After(PAUSE)),
         };
         // No failure of a copy may end the daemon.
         Ok(next.unwrap_or_else(|error| NextStep::Retry(PAUSE, error.to_string())))

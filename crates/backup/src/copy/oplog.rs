@@ -64,24 +64,36 @@ pub struct Oplogs {
     pub open: BTreeMap<Incarnation, OplogStore>,
     /// Why the newest one cannot be opened.
     damage: Option<String>,
+    /// All of them, also those that cannot be opened.
+    unexpired: Vec<Incarnation>,
 }
 
 impl Oplogs {
     /// Opens them up to the incarnation `newest`.
     pub async fn open(copy: &Repository, contents: &State, newest: Incarnation) -> Result<Oplogs, StoreError> {
         let (mut open, mut damage) = (BTreeMap::new(), None);
-        for incarnation in (1..=newest.0).map(Incarnation) {
-            if !retention::is_expired(contents, copy.replica_set(), incarnation) {
-                match copy.oplog(incarnation).await {
-                    Err(StoreError::Damaged { key, detail }) => {
-                        damage = (incarnation == newest)
-                            .then(|| format!("{key} is damaged in the copy: {detail}; delete that oplog there"));
-                    }
-                    oplog => _ = open.insert(incarnation, oplog?),
+        let mut unexpired = Vec::from_iter((1..=newest.0).map(Incarnation));
+        unexpired.retain(|incarnation| !retention::is_expired(contents, copy.replica_set(), *incarnation));
+        for &incarnation in &unexpired {
+            match copy.oplog(incarnation).await {
+                Err(StoreError::Damaged { key, detail }) => {
+                    damage = (incarnation == newest)
+                        .then(|| format!("{key} is damaged in the copy: {detail}; delete that oplog there"));
                 }
+                oplog => _ = open.insert(incarnation, oplog?),
             }
         }
-        Ok(Oplogs { open, damage })
+        Ok(Oplogs {
+            open,
+            damage,
+            unexpired,
+        })
+    }
+
+    /// Like [`Oplogs::tips`], with the first position for an oplog that offers nothing.
+    pub fn ends(&self) -> BTreeMap<Incarnation, Optime> {
+        let empty = self.unexpired.iter().map(|incarnation| (*incarnation, Optime::ZERO));
+        empty.chain(self.tips()).collect()
     }
 
     /// The last entry of each.

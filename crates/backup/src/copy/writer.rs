@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
-use headwater_cluster::Command;
 use headwater_cluster::copies::{CopyCommand, Reach};
+use headwater_cluster::{Command, Level};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
 use headwater_store::objects::{StoreError, tidied};
 use headwater_store::sealed::record;
@@ -308,7 +308,7 @@ impl Writer {
             _ => None,
         };
         let mut tips = oplogs.tips();
-        progress.expire(contents, set, &tips, self.ctx.now_ms());
+        progress.expire(contents, set, &oplogs.ends(), self.ctx.now_ms());
         let reach = &mut progress.reach;
         reach.master_key = self.keys.get(set.deployment()).map(|key| key.master.clone());
         let incarnation = reach.newest.as_ref().map(|(incarnation, ..)| *incarnation);
@@ -316,6 +316,10 @@ impl Writer {
         let (range, gaps) = oplog.map(|oplog| (oplog.range(), oplog.gaps())).unwrap_or_default();
         reach.restorable_to = contents.restorable_to(set, range, &gaps);
         reach.oplog = tips.pop_last();
+        if self.ctx.control.state().level >= Level::FOURTH {
+            reach.restorable_from = contents.images(set).map(|image| image.at.ts).min();
+            reach.lacking = contents.lacking(first, set, began_ms);
+        }
         // With an oplog that ends earlier than the next snapshot, or is of an earlier incarnation, that snapshot is missed.
         let reached = incarnation.zip(reach.restorable_to);
         if transfer == Transfer::Complete

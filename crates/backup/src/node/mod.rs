@@ -4,6 +4,7 @@ pub mod agents;
 pub mod locks;
 pub mod rpc;
 pub mod sharding;
+pub mod shared_settings;
 pub mod sightings;
 pub mod store_conditions;
 pub mod trash;

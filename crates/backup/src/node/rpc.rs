@@ -15,7 +15,7 @@ use bytes::Bytes;
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::{NodeId, Program};
 use headwater_host::{Transport, TransportError};
-use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, Ts};
 use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, Refusal, RefusalKind, SourceTrial, SyncEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -72,6 +72,10 @@ pub enum PeerRequest {
     /// To the owner: let the agent look for this session at the source. Answered with
     /// [`crate::replica_set::sessions::SessionSearch`].
     FindSession(ReplicaSetId, String),
+    /// To the owner: the collections that would leave the backup with this filter; `None` if it does not know their names.
+    Leaving(ReplicaSetId, NamespaceFilter),
+    /// To any node: its [`super::shared_settings::SharedSettings`].
+    Settings,
     /// To the leader: let an agent try a connection string.
     TrySource(SourceTrial),
     /// To the leader: send a test notification to every channel.

@@ -27,6 +27,7 @@ fn image() -> ImageRef {
         documents: 1000,
         collections: 3,
         logical_bytes: 1 << 40,
+        coverage: Default::default(),
     }
 }
 
@@ -40,6 +41,7 @@ fn sample() -> Catalog {
         keep: image.is_none(),
         checkpoint: None,
         possibly_inconsistent: None,
+        tiers_end_ms: None,
         image,
         asked_ms: 1_795_343_068_000,
         reason: "schedule".to_owned(),

@@ -285,6 +285,7 @@ impl ParsedCatalog {
                 keep: true,
                 checkpoint: None,
                 possibly_inconsistent: None,
+                tiers_end_ms: None,
             };
             self.by_evidence.insert((set.clone(), id.clone()));
             self.snapshots.insert((set.clone(), id), snapshot);

@@ -33,6 +33,7 @@ pub(crate) fn reference(name: String, image: &Image) -> ImageRef {
         documents: image.totals.documents,
         collections: image.totals.collections,
         logical_bytes: image.totals.bytes,
+        coverage: Default::default(),
     }
 }
 

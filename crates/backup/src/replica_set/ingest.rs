@@ -119,6 +119,10 @@ impl ReplicaSetContext {
             return Err(Refusal::new(RefusalKind::Stale, message));
         }
         stores.sync.begin(frame).await?;
+        if let Some((_, collections)) = stores.sync.begun().await? {
+            let names = collections.iter().map(|meta| Namespace::new(&meta.db, &meta.name));
+            self.live_status.set_collections(names.collect());
+        }
         self.advance(&record, Phase::Transferring).await?;
         Ok(Accepted {})
     }

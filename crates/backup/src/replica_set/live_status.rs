@@ -2,9 +2,10 @@
 //! Losing it costs a repeated request, never data.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{Epoch, Incarnation, Optime, limits};
+use headwater_model::{Epoch, Incarnation, Namespace, Optime, limits};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamFault};
 use headwater_protocol::comparison::CompareOrder;
@@ -62,6 +63,15 @@ impl AgentReport {
 /// How long an unknown field of `collMod` is reported: until the daily comparison has copied the options from the source.
 const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
 
+/// What a head lacks although the user expects it, with a text that says so.
+#[derive(Clone, Debug)]
+pub enum Uncovered {
+    /// Collections that are not copied yet.
+    Missing(String),
+    /// All collections of users, since the filter keeps none.
+    Everything(String),
+}
+
 #[derive(Debug, Default)]
 struct Inner {
     report: AgentReport,
@@ -71,8 +81,10 @@ struct Inner {
     missing: Option<(Instant, String)>,
     /// When changes last met no document.
     missing_ms: i64,
-    /// Since when the head lacks collections because of a filter, and the text that says so.
-    uncovered: Option<(Instant, String)>,
+    /// Since when the head lacks collections because of a filter.
+    uncovered: Option<(Instant, Uncovered)>,
+    /// The names of the source's collections, also of those that the filter leaves out.
+    collections: Option<Arc<[Namespace]>>,
     fetches: Vec<FetchRequest>,
     next_request: u64,
     groom_decision: String,
@@ -194,15 +206,25 @@ impl LiveStatus {
     }
 
     /// Records what the head lacks because of a filter, and should have.
-    pub fn set_uncovered(&self, text: Option<String>) {
+    pub fn set_uncovered(&self, uncovered: Option<Uncovered>) {
         let mut inner = self.lock();
         let since = inner.uncovered.take().map_or_else(Instant::now, |(since, _)| since);
-        inner.uncovered = text.map(|text| (since, text));
+        inner.uncovered = uncovered.map(|uncovered| (since, uncovered));
     }
 
     /// That trouble, and since when it lasts.
-    pub fn uncovered(&self) -> Option<(Instant, String)> {
+    pub fn uncovered(&self) -> Option<(Instant, Uncovered)> {
         self.lock().uncovered.clone()
+    }
+
+    /// Records the names of the source's collections.
+    pub fn set_collections(&self, names: Arc<[Namespace]>) {
+        self.lock().collections = Some(names);
+    }
+
+    /// Those names; `None` until this owner has seen an initial sync begin, or has opened the head.
+    pub fn collections(&self) -> Option<Arc<[Namespace]>> {
+        self.lock().collections.clone()
     }
 
     /// Records the decision about the next groom, with its reason.

@@ -256,6 +256,7 @@ mod tests {
             documents: 0,
             collections: 0,
             logical_bytes: 0,
+            coverage: Default::default(),
         };
         let plan = |until| Plan {
             base: Base {

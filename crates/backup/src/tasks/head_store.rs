@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use headwater_cluster::{Command, ImageRef, Level, ReplicaSet};
+use headwater_cluster::{Command, Coverage, ImageRef, Level, ReplicaSet};
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
-    CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
+    Collection, CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
 };
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Incarnation, Optime, Phase, limits};
@@ -236,8 +236,13 @@ impl HeadStore {
         self.set.image_started(self.incarnation, &name);
         tracing::debug!(name, "image ended");
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
+        let mut described = reference(name, &image);
+        if state.level >= Level::FOURTH {
+            let missing = self.head.uncopied(self.head.filter()).map(Collection::namespace);
+            described.coverage = Coverage::new(self.head.filter(), missing);
+        }
         Ok(WrittenImage {
-            image: reference(name, &image),
+            image: described,
             // Compactions rewrite a busy collection many times, but the image keeps only the last result.
             stored_bytes: written.min(image.totals.bytes),
             unsettled,

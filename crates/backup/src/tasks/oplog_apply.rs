@@ -165,7 +165,15 @@ impl OplogApplyWork {
         let (control, name, filter) = (&self.set.ctx.control, self.set.id.deployment(), self.head.head.filter());
         if !filter.is_empty() && control.state().filter_of(name).is_none() {
             let (name, filter) = (name.clone(), filter.clone());
-            submit(control, Command::SetFilter { name, filter }).await?;
+            submit(
+                control,
+                Command::SetFilter {
+                    name,
+                    filter,
+                    leaving: None,
+                },
+            )
+            .await?;
         }
         Ok(())
     }

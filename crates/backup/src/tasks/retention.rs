@@ -189,22 +189,22 @@ impl RetentionWork {
 
     /// Releases the oplog of an ended incarnation once nothing needs it; returns whether it did.
     async fn end(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<bool, Fault> {
-        let range = match self.set.stores(incarnation).await {
-            // A damaged oplog cannot be applied, so the incarnation is over when its last image is.
-            Err(StoreError::Damaged { .. }) => {
-                let snapshots = state.snapshots_of(&self.set.id);
-                let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
-                let its = images.filter(|image| image.incarnation == incarnation);
-                Some((Optime::ZERO, its.map(|image| image.at).max().unwrap_or(Optime::ZERO)))
-            }
-            stores => stores?.oplog.range(),
+        let range = match self.set.oplog_to_read(incarnation).await {
+            Err(StoreError::Damaged { .. }) => None,
+            oplog => oplog?.range(),
         };
-        let over = |(_, tip): &(Optime, Optime)| {
-            retention::is_over(state, &self.set.id, incarnation, *tip, self.set.ctx.now_ms())
-        };
-        match range.filter(over) {
-            Some((_, tip)) => self.release_oplog(record, incarnation, tip).await,
-            None => Ok(false),
+        // Without an oplog, the incarnation is over when its last image is.
+        let images = state
+            .snapshots_of(&self.set.id)
+            .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        let last_image = images
+            .filter(|image| image.incarnation == incarnation)
+            .map(|image| image.at)
+            .max();
+        let tip = range.map(|(_, tip)| tip).or(last_image).unwrap_or(Optime::ZERO);
+        match retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.now_ms()) {
+            true => self.release_oplog(record, incarnation, tip).await,
+            false => Ok(false),
         }
     }
 

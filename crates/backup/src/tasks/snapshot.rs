@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::timetable::Timetable;
-use headwater_cluster::{Command, State, checkpoints};
+use headwater_cluster::{Command, Snapshot, State, checkpoints};
 use headwater_host::Host;
-use headwater_model::{Incarnation, SnapshotId};
+use headwater_model::{Incarnation, SnapshotId, limits};
 use tokio::time::Instant;
 
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{HeadOwner, image_from};
+use crate::replica_set::live_status::Uncovered;
 
 /// How long the owner of the head may take to write an image before it is asked again.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -80,6 +81,15 @@ impl SnapshotWork {
             submit(&self.set.ctx.control, command).await?;
         }
         Ok(())
+    }
+
+    /// Whether collections that have entered the backup are being copied, and the snapshot may still wait for them.
+    fn awaits_copy(&self, asked: &Snapshot) -> bool {
+        let (live, waited_ms) = (&self.set.live_status, self.set.ctx.now_ms() - asked.asked_ms);
+        live.uncovered()
+            .is_some_and(|(_, uncovered)| matches!(uncovered, Uncovered::Missing(_)))
+            && live.last_report().is_streamed()
+            && waited_ms.abs() < limits::SNAPSHOT_AWAITS_COPY_MS
     }
 
     /// Whether anything was stored since the newest snapshot. Without that, another one would show the same instant and
@@ -154,6 +164,9 @@ impl Work for SnapshotWork {
                 NEWS_WITHIN_MS
             }));
         };
+        if self.awaits_copy(asked) {
+            return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
+        }
         let stores = self.set.stores(record.incarnation).await?;
         let at_least = stores.oplog.tip().await?.map(|tip| tip.after.ts).unwrap_or_default();
         let (began, gauge) = (Instant::now(), self.set.block_gauge());
@@ -168,6 +181,11 @@ impl Work for SnapshotWork {
             }
             Ok(None) => return Err(Fault::Retry(format!("the head failed before it wrote snapshot {id}"))),
         };
+        // The head had not seen the collection when it was asked.
+        if written.image.coverage.missing > 0 && self.awaits_copy(asked) {
+            self.set.image_published(&written.image);
+            return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
+        }
         // The blocks of the initial sync were stored before its snapshot was requested, so the first snapshot counts
         // everything stored.
         let first = asked.reason == FIRST;

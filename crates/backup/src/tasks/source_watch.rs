@@ -3,20 +3,25 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_cluster::{HoldCause, State};
-use headwater_head::Head;
 use headwater_head::live::is_users;
+use headwater_head::{Collection, Head};
+use headwater_model::readable::some_of;
 use headwater_model::{NamespaceFilter, Optime, Ts};
 use headwater_oplog::raw;
+use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::holds::matcher;
+use crate::replica_set::live_status::Uncovered;
 use crate::tasks::loss::LossWatch;
 
-/// How many missing collections the status names.
-const NAMED: usize = 5;
+/// With more collections than this, their names are compared only once in [`NAMES_EVERY`], since that takes milliseconds.
+const MANY_COLLECTIONS: usize = 1000;
+const NAMES_EVERY: Duration = Duration::from_secs(1);
 
 /// Something that the user must know, with the last instant before it.
 #[derive(Clone, Debug)]
@@ -38,6 +43,8 @@ pub struct SourceWatch {
     has_unlogged: bool,
     /// Events that are not recorded yet.
     events: Vec<Event>,
+    /// When the names of the collections were last published.
+    named: Option<Instant>,
 }
 
 impl SourceWatch {
@@ -52,6 +59,7 @@ impl SourceWatch {
             is_shard: false,
             has_unlogged: false,
             events: Vec::new(),
+            named: None,
         };
         if let Ok((state, _)) = watch.set.record() {
             watch.follow(&state, head);
@@ -77,6 +85,20 @@ impl SourceWatch {
         self.set
             .live_status
             .set_uncovered(filter.and_then(|filter| uncovered(head, filter, self.is_shard)));
+        self.publish_names(head);
+    }
+
+    fn publish_names(&mut self, head: &Head) {
+        let known = self.set.live_status.collections();
+        let is_recent = self.named.is_some_and(|at| at.elapsed() < NAMES_EVERY);
+        if is_recent && known.as_ref().is_some_and(|known| known.len() > MANY_COLLECTIONS) {
+            return;
+        }
+        self.named = Some(Instant::now());
+        let names = || head.collections().map(Collection::namespace);
+        if !known.is_some_and(|known| known.iter().eq(names())) {
+            self.set.live_status.set_collections(names().cloned().collect());
+        }
     }
 
     /// Records what an entry has changed; `before` is the optime of the entry before it.
@@ -154,17 +176,12 @@ impl Drop for SourceWatch {
 }
 
 /// What the head lacks although the user expects it, for the status.
-fn uncovered(head: &Head, filter: &NamespaceFilter, is_shard: bool) -> Option<String> {
-    let mut uncopied = head.uncopied(filter).map(|one| one.namespace().to_string());
-    let named = Vec::from_iter(uncopied.by_ref().take(NAMED)).join(", ");
-    let more = match uncopied.count() {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    if !named.is_empty() {
-        return Some(format!(
-            "these collections have entered the backup, and are missing until they are copied: {named}{more}"
-        ));
+fn uncovered(head: &Head, filter: &NamespaceFilter, is_shard: bool) -> Option<Uncovered> {
+    if let count @ 1.. = head.uncopied(filter).count() {
+        let named = some_of(head.uncopied(filter).map(Collection::namespace), count);
+        return Some(Uncovered::Missing(format!(
+            "these collections have entered the backup, and are missing until they are copied: {named}"
+        )));
     }
     let mut of_users = head
         .collections()
@@ -173,8 +190,8 @@ fn uncovered(head: &Head, filter: &NamespaceFilter, is_shard: bool) -> Option<St
         .peekable();
     // That is a typing error, unless other shards have the wanted collections.
     (!is_shard && of_users.peek().is_some() && !of_users.any(|name| filter.includes(name))).then(|| {
-        format!(
+        Uncovered::Everything(format!(
             "no collection is backed up, since the filter keeps {filter}; fix it with `headwater deployment update`"
-        )
+        ))
     })
 }

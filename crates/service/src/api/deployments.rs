@@ -39,7 +39,11 @@ async fn add_deployment(request: Authorized, deployment: AddDeployment) -> Answe
         deployment: Some(deployment.name.clone()),
         ..Details::default()
     });
-    Ok(request.api.deployments.add_deployment(deployment).await?)
+    Ok(request
+        .api
+        .deployments
+        .add_deployment(deployment, &request.caller.name)
+        .await?)
 }
 
 async fn deployment(request: Authorized) -> Answer<DeploymentView> {
@@ -68,7 +72,7 @@ async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<Depl
     Ok(request
         .api
         .deployments
-        .set_filter(&request.deployment()?, filter)
+        .set_filter(&request.deployment()?, filter, &request.caller.name)
         .await?)
 }
 

@@ -25,6 +25,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         documents: 0,
         collections: 0,
         logical_bytes: 0,
+        coverage: Default::default(),
     };
     let record = ReplicaSet {
         incarnation,
@@ -53,6 +54,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         keep,
         checkpoint: (members.len() > 1).then_some(at.ts),
         possibly_inconsistent: None,
+        tiers_end_ms: None,
     };
     for set in members.iter().map(|name| set(name)) {
         first.add(vec![
@@ -128,4 +130,32 @@ fn a_cluster_that_returned_to_an_earlier_incarnation_does_not_continue_the_copy(
     assert!(!copy.has_another(&first, set.deployment()));
     first.state.replica_sets.get_mut(&set).unwrap().incarnation = Incarnation(0);
     assert!(copy.has_another(&first, set.deployment()));
+}
+
+#[test]
+fn a_copy_keeps_a_snapshot_until_the_date_that_a_user_chose_and_follows_a_change_of_it() {
+    let (mut first, mut copy, set) = (Contents::default(), Contents::default(), set("a"));
+    let key = (set.clone(), SnapshotId::new("d1").unwrap());
+    take(&mut first, &["a"], 1, false);
+    // The first is of release 0.3.0, which did not record that a date was chosen.
+    for (tiers_end_ms, expires_ms, in_copy_ms) in [
+        (None, ms(366) + 5, ms(366) + 5),
+        (Some(ms(3)), ms(30), ms(30)),
+        (Some(ms(3)), ms(2), ms(3)),
+        (None, ms(400), ms(3)),
+    ] {
+        let snapshot = first.state.snapshots.get_mut(&key).unwrap();
+        (snapshot.tiers_end_ms, snapshot.expires_ms) = (tiers_end_ms, Some(expires_ms));
+        catch_up(&mut copy, &first, &["a"], 1);
+        assert_eq!(copy.state.snapshots[&key].expires_ms, Some(in_copy_ms));
+    }
+}
+
+#[test]
+fn a_copy_names_the_kept_snapshots_from_before_its_start() {
+    let (mut first, mut copy) = (Contents::default(), Contents::default());
+    (1..=3).for_each(|day| take(&mut first, &["a"], day, day != 2));
+    catch_up(&mut copy, &first, &["a"], 3);
+    take(&mut first, &["a"], 4, true);
+    assert_eq!(copy.lacking(&first, &set("a"), ms(4)), [SnapshotId::new("d1").unwrap()]);
 }

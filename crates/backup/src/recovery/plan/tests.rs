@@ -21,6 +21,7 @@ fn image(incarnation: u64, seconds: u32) -> ImageRef {
         documents: 10,
         collections: 1,
         logical_bytes: 100,
+        coverage: Default::default(),
     }
 }
 
@@ -55,6 +56,7 @@ fn snapshot(incarnation: u64, seconds: Option<u32>) -> Snapshot {
         keep: false,
         checkpoint: None,
         possibly_inconsistent: None,
+        tiers_end_ms: None,
     }
 }
 
