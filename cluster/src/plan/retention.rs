@@ -35,8 +35,15 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
 fn completed<'a>(
     state: &State,
     set: &ReplicaSetId,
+    rules: Level,
     snapshots: impl Iterator<Item = (&'a SnapshotId, &'a Snapshot)>,
 ) -> Vec<CompletedSnapshot> {
+    let leads_to = |image: &ImageRef| {
+        let gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
+        let end = gap.map_or(Optime::LAST, |(after, _)| after);
+        let is_stored = oplog_floor(state, set, image.incarnation) <= Some(image.replay_from) && image.at <= end;
+        (rules >= Level::FOURTH).then_some(if is_stored { end } else { image.at })
+    };
     let complete = snapshots.filter_map(|(id, snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
         .map(|(id, snapshot, image)| CompletedSnapshot {
@@ -48,13 +55,14 @@ fn completed<'a>(
             keep: snapshot.keep,
             is_repair: snapshot.reason == REPAIR,
             is_incomplete: snapshot.missing() > 0,
+            leads_to: leads_to(image),
             in_use: used(state, set).any(|used| (used.incarnation, &used.name) == (image.incarnation, &image.name)),
         })
         .collect()
 }
 
 /// The snapshots that a replica set would have without the deletions in the trash.
-fn before_deletions(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot> {
+fn before_deletions(state: &State, set: &ReplicaSetId, rules: Level) -> Vec<CompletedSnapshot> {
     let mut all: BTreeMap<_, _> = state
         .stored_snapshots(set)
         .map(|(id, snapshot)| (id, snapshot.clone()))
@@ -66,7 +74,7 @@ fn before_deletions(state: &State, set: &ReplicaSetId) -> Vec<CompletedSnapshot>
             snapshot.extend(*keep, *expires_ms);
         }
     }
-    completed(state, set, all.iter().map(|(id, snapshot)| (*id, snapshot)))
+    completed(state, set, rules, all.iter().map(|(id, snapshot)| (*id, snapshot)))
 }
 
 /// What the planner needs of a replica set, by the rules of a feature level. The head of a removed shard follows no source.
@@ -113,12 +121,16 @@ fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Opti
     let listed = completed(
         state,
         set,
+        rules,
         state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
     );
     let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
     if state.trashed_of(set.deployment()).next().is_some() {
         let holds: Vec<Kept> = state.binding_holds(set.deployment()).map(|hold| hold.kept()).collect();
-        let (window_hours, all) = (state.longest_window(set.deployment()), before_deletions(state, set));
+        let (window_hours, all) = (
+            state.longest_window(set.deployment()),
+            before_deletions(state, set, rules),
+        );
         plan.keep_for_trash(&retention_policy::plan(&backup, window_hours, &all, &holds, now_ms));
     }
     let awaited = plan

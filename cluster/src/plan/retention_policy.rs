@@ -38,6 +38,8 @@ pub struct CompletedSnapshot {
     pub is_repair: bool,
     /// Whether it lacks collections that its filter keeps.
     pub is_incomplete: bool,
+    /// The last position to which it leads before a gap; its own if the oplog after it has expired. `None` below level 4.
+    pub leads_to: Option<Optime>,
 }
 
 /// Why a snapshot stays.
@@ -167,7 +169,18 @@ pub fn plan(
     let of = |incarnation: Incarnation| held.iter().filter(move |snapshot| snapshot.incarnation == incarnation);
     let base = base_of(of(backup.incarnation), window_ms);
     let of_ended = backup.ended.iter().filter_map(|ended| base_of(of(*ended), window_ms));
-    let bases: Vec<&CompletedSnapshot> = of_ended.chain(base).collect();
+    // After the window was made longer, it may reach back beyond expired oplog. Then each stretch that is left needs a base.
+    let stretches = held
+        .iter()
+        .filter_map(|snapshot| Some((snapshot.incarnation, snapshot.leads_to?)));
+    let stretches = BTreeSet::from_iter(stretches.filter(|(_, end)| seconds(*end) * 1000 + 999 >= window_ms));
+    let of_stretches = stretches.into_iter().filter_map(|(incarnation, end)| {
+        base_of(
+            of(incarnation).filter(move |snapshot| snapshot.leads_to == Some(end)),
+            window_ms,
+        )
+    });
+    let bases: Vec<&CompletedSnapshot> = of_ended.chain(base).chain(of_stretches).collect();
     let is_held = |snapshot: &CompletedSnapshot| holds.iter().any(|hold| seconds(snapshot.at) * 1000 <= hold.to_ms);
     let by_age = |a: &&CompletedSnapshot, b: &&CompletedSnapshot| {
         (a.incarnation, a.at, &a.id).cmp(&(b.incarnation, b.at, &b.id))
@@ -265,6 +278,7 @@ mod tests {
             in_use: false,
             is_repair: false,
             is_incomplete: false,
+            leads_to: None,
         }
     }
 

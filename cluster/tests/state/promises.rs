@@ -399,8 +399,8 @@ impl History {
         let promise = |id: &SnapshotId, snapshot: &Snapshot| {
             let promises = [
                 ("keep", snapshot.keep),
-                ("its date", snapshot.expires_ms > Some(now_ms)),
                 ("a chosen date", self.chosen.get(id) > Some(&now_ms)),
+                ("its date", snapshot.expires_ms > Some(now_ms)),
                 ("a hold", holds.iter().any(|hold| hold.keeps(snapshot))),
                 ("the last good one", last_good == Some(id)),
                 ("the trash", was_longer(id)),

@@ -32,7 +32,10 @@ export function FilterCard(): JSX.Element {
   const change = (
     <DialogButton label="Change filter" right="operate" onSubmit={(values) => api.setFilter(filterOf(values))}>
       <FilterFields saved={view.filter} />
-      <p>Earlier points in time stay as they are. A collection that enters the backup is missing until it is copied. If one leaves it, the trash keeps its last point in time.</p>
+      <p>
+        Earlier points in time stay as they are. A collection that enters the backup is missing until it is copied. If
+        one leaves it, the trash keeps its last point in time.
+      </p>
     </DialogButton>
   );
   const listed = (patterns: string[] | undefined, none: string): JSX.Element | string =>

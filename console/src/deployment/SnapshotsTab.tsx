@@ -91,9 +91,7 @@ export function SnapshotsTab() {
                     </Detailed>
                   ) : null,
                 Reason: (row) => (
-                  <Detailed detail={scopeText(row, showsAll(row))}>
-                    {REASONS[row.reason] ?? row.reason}
-                  </Detailed>
+                  <Detailed detail={scopeText(row, showsAll(row))}>{REASONS[row.reason] ?? row.reason}</Detailed>
                 ),
                 Expires: (row) => (
                   <Detailed detail={row.kept_because.map((reason) => <p key={reason}>{retentionText(reason, row)}</p>)}>

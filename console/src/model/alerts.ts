@@ -1,6 +1,14 @@
 import type { AlertView } from "../../generated/api";
 
-const ABOUT_CLUSTER = ["node_down", "space_low", "lock_expiring", "copy_behind", "copy_ended", "history_differs", "channel_failing"];
+const ABOUT_CLUSTER = [
+  "node_down",
+  "space_low",
+  "lock_expiring",
+  "copy_behind",
+  "copy_ended",
+  "history_differs",
+  "channel_failing",
+];
 
 /** The deployment that an alert is about, if any. */
 export function deploymentOf({ kind, subject }: AlertView) {

@@ -31,7 +31,9 @@ function Copy({ copy }: { copy: CopyView }) {
         rows={copy.replica_sets}
         id={(set) => set.name}
         empty="Nothing is backed up yet."
-        remark={(set) => set.problem ?? (set.lacking && `It lacks the kept or held snapshots ${set.lacking.join(", ")}.`)}
+        remark={(set) =>
+          set.problem ?? (set.lacking && `It lacks the kept or held snapshots ${set.lacking.join(", ")}.`)
+        }
         columns={{
           "Replica set": (set) => <span class="name">{set.name}</span>,
           Snapshots: (set) => set.snapshots,

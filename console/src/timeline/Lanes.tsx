@@ -68,7 +68,14 @@ export function Lanes({ marks: { ranges, snapshots, holds, bursts = [] }, scale,
       {snapshots.map(
         ({ id, at, damaged, missing, filter }) =>
           at && (
-            <circle key={id} class={damaged || missing ? "loss" : "snapshot"} data-instant={id} cx={x(at)} cy={Y.snapshots} r={6}>
+            <circle
+              key={id}
+              class={damaged || missing ? "loss" : "snapshot"}
+              data-instant={id}
+              cx={x(at)}
+              cy={Y.snapshots}
+              r={6}
+            >
               <title>{`${damaged ? "Damaged snapshot" : missing ? "Incomplete snapshot" : "Snapshot"} of ${time(at)}${filter ? `, which keeps ${filter}` : ""}`}</title>
             </circle>
           ),

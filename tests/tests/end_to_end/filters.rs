@@ -139,7 +139,11 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
         .find_one(doc! { "o.to": "shop.visits" })
         .await?;
     let renamed = headwater_model::Ts::from(renamed.unwrap_or_default().get_timestamp("ts")?).to_string();
-    until_copied(&case.headwater, client, "shop.visits").await?;
+    // A snapshot waits for the collection that has just entered.
+    let snapshot = case.headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+    let at = format!("snapshot:{}", snapshot["id"].as_str().unwrap_or_default());
+    says(&ask(&format!("query shop.visits --count --at {at}")).await?, 0, &["3"])?;
+    ensure!(snapshot["filter"] == "everything except shop.log*", "{snapshot}");
     for to in ["--to-dir", "--to-dbpath"] {
         says(
             &case.restore_at(&renamed, &[to, &case.path("early")?]).await?,
@@ -151,6 +155,15 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
     ensure!(count(target.client(), "shop", "visits").await? == 3);
 
     // What leaves the backup is no loss at the source, and earlier points in time keep it.
+    says(
+        &ask("deployment update default --ns-include shop.orders --ns-include shop.vists").await?,
+        0,
+        &["shop.vists matches no collection", "shop.visits"],
+    )?;
+    for command in ["status", "doctor"] {
+        let shown = ask(command).await?;
+        ensure!(shown.stdout.contains("shop.vists matches no collection"), "{shown:?}");
+    }
     says(&ask("deployment update default --ns-include shpo.*").await?, 0, &[])?;
     until("the new filter", || async {
         case.stored().await?;
@@ -251,8 +264,8 @@ async fn collections_of_every_kind_enter_whole_under_load_and_despite_a_kill() -
             11,
             &["missing until they are copied"],
         )?;
-        // This snapshot has a part of a copy.
-        says(&line(&case.headwater, "snapshot take default --wait").await?, 0, &[])?;
+        // This snapshot waits for the copies, or has a part of one.
+        says(&line(&case.headwater, "snapshot take default").await?, 0, &[])?;
         case.headwater.daemon()?.kill()?;
         case.headwater.start_daemon().await?;
         until_copied(&case.headwater, &client, "shop.plain").await?;

@@ -168,11 +168,24 @@ async fn a_hold_holds_a_backup_continues_under_another_name_and_a_purge_erases_i
     ask(headwater, "verify data default --full").await?;
     ensure!(ask(headwater, "status").await?["replica_sets"][0]["incarnation"] == 1);
 
+    // A narrower filter is a deletion too.
+    ends(
+        headwater,
+        "deployment update default --ns-include shop.orders",
+        0,
+        "shop.archive",
+    )
+    .await?;
+    ends(headwater, "trash list", 0, "shop.archive").await?;
+    ask(headwater, "trash restore 3").await?;
+    let shown = ask(headwater, "deployment show default").await?;
+    ensure!(!shown["filter"].to_string().contains("shop.orders"), "{shown}");
+
     for line in [
         "hold release default 1 --yes",
         &delete,
         "deployment remove default --yes",
-        &purge(5),
+        &purge(6),
     ] {
         ask(headwater, line).await?;
     }
