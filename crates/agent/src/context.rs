@@ -1,6 +1,7 @@
 //! What the parts of a stream share: the source, the service, the state that is reported, and the errors that end a stream.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use headwater_host::Host;
@@ -97,6 +98,8 @@ pub struct Status {
     pub(crate) stalls: Stalls,
     /// When the service last waited for this stream.
     awaited: watch::Sender<Option<Instant>>,
+    /// The oplog slices that were read, and that the service has not acknowledged yet.
+    pub(crate) unacknowledged: AtomicUsize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -141,6 +144,7 @@ impl Status {
             }),
             stalls,
             awaited: watch::Sender::default(),
+            unacknowledged: AtomicUsize::default(),
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::AbortHandle;
 use headwater_host::Host;
 use headwater_model::DeploymentName;
+use headwater_mongo::{is_direct, member_uri};
 use headwater_protocol::agent::{
     ClusterReport, DeploymentFault, DeploymentOrder, MemberOrder, OrdersRequest, RefusalKind, SourceTrial, SourceTried,
     StreamFault,
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use crate::http::Http;
 use crate::service_client::{HttpTransport, InvalidService, Service};
 use crate::settings::AgentSettings;
-use crate::sharding::member_uri;
 use crate::source::Connect;
 use crate::source::driver::Driver;
 use crate::throttle::SharedRate;
@@ -169,9 +169,8 @@ impl AgentReports {
     /// The connection string of a stream with the members that were last seen, if those are known.
     pub(crate) fn uri_of_seeds(&self, order: &StreamOrder) -> Option<String> {
         let seeds = self.change(|reported| reported.seeds.get(&order.deployment).cloned())?;
-        // The hosts of a shard come from its cluster, and a direct connection asks that no other member is read.
-        let is_direct = order.uri.to_lowercase().contains("directconnection=true");
-        (order.member.is_none() && !is_direct).then(|| member_uri(&order.uri, &seeds.set, &seeds.hosts))
+        // The hosts of a shard come from its cluster.
+        (order.member.is_none() && !is_direct(&order.uri)).then(|| member_uri(&order.uri, &seeds.set, &seeds.hosts))
     }
 
     /// Removes the reports of a stream that is being stopped.

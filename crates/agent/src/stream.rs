@@ -323,7 +323,19 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
             None => std::future::pending().await,
         }
     };
-    let polling = poll::run(&ctx);
+    let polling = async {
+        loop {
+            match poll::run(&ctx).await {
+                // The source may be gone for good, and the end of the stream would drop what the tail has read.
+                Err(StreamError::Fault(StreamFault::Unreachable { .. }))
+                    if ctx.status.unacknowledged.load(std::sync::atomic::Ordering::Relaxed) > 0 =>
+                {
+                    tokio::time::sleep(ctx.settings.poll_every).await;
+                }
+                end => return end,
+            }
+        }
+    };
     tokio::select! {
         end = initial_sync => end,
         end = tailing => end.map(|never| match never {}),

@@ -8,7 +8,7 @@ use headwater_model::Optime;
 use headwater_protocol::agent::{SourceTrial, SourceTried, StreamFault};
 
 use crate::context::StreamError;
-use crate::sharding::{self, member_uri};
+use crate::sharding;
 use crate::source::{Connect, Source, privileges};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
@@ -55,7 +55,10 @@ async fn inspect_source(
         found.cluster = Some(report.cluster);
         let stored = report.members.iter().filter_map(|member| {
             let after = *order.members.get(&member.set)?;
-            Some((member_uri(&order.uri, &member.set, &member.hosts), after))
+            Some((
+                headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts),
+                after,
+            ))
         });
         let each = stored.map(|(uri, after)| async move {
             let member = Source::connect(connect, &uri, patience).await?;

@@ -77,7 +77,7 @@ fn leased(state: &State, name: &DeploymentName) -> Option<Leased> {
 }
 
 /// Where the servers that a deployment's connection string should lead to were last seen.
-fn seeds(state: &State, name: &DeploymentName, deployment: &Deployment) -> Option<MemberOrder> {
+pub(crate) fn seeds(state: &State, name: &DeploymentName, deployment: &Deployment) -> Option<MemberOrder> {
     if deployment.sharding.is_some() {
         let config = checkpoints::config_server_set(state, name)?;
         return sharding::orders(deployment)

@@ -28,6 +28,9 @@ use crate::present::Presence;
 use crate::restores::Restores;
 use crate::snapshots::Snapshots;
 
+/// How long a connection string may take before the members that were last seen are tried too. One that works takes milliseconds.
+const LAST_SEEN_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// Reads the past, and takes changes back at the source.
 pub struct Past {
     pub(crate) ctx: NodeContext,
@@ -117,16 +120,27 @@ impl Past {
         };
         let subject = self.subject_until(name, &request.options, newer).await?;
         let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
+        let last_seen = self.last_seen_members(name).filter(|_| request.uri.is_none());
         let (name, options) = (name.clone(), request.options.clone());
         answer(&self.past_reads, subject, &options, |reading, out| async move {
             if let Some(uri) = source {
-                let live = LiveDatabase::connect(&name, &uri, is_cluster, "backup").await?;
+                let live = connect_live(&name, &uri, is_cluster, last_seen).await?;
                 let from = reading.open(&request.from, &names).await?;
                 return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
             }
             reading.diff(request, &names, &out).await
         })
         .await
+    }
+
+    /// The connection string by which the agent reads a replica set once its own leads to no member.
+    fn last_seen_members(&self, name: &DeploymentName) -> Option<String> {
+        let state = self.ctx.control.state();
+        let deployment = state.deployments.get(name);
+        let deployment =
+            deployment.filter(|known| known.sharding.is_none() && !headwater_mongo::is_direct(&known.uri))?;
+        let seeds = crate::orders::seeds(&state, name, deployment)?;
+        Some(headwater_mongo::member_uri(&deployment.uri, &seeds.set, &seeds.hosts))
     }
 
     /// The connection string of the live database, if a diff reads it.
@@ -186,5 +200,26 @@ impl Past {
             Some(names) => self.restores.members_to_read(names).await.map(Subject::Cluster),
             None => self.restores.member_to_read(name, member).await.map(Subject::Set),
         }
+    }
+}
+
+/// Connects to the live database by its connection string, or else by the members that were last seen.
+async fn connect_live(
+    name: &DeploymentName,
+    uri: &str,
+    is_cluster: bool,
+    last_seen: Option<String>,
+) -> Result<LiveDatabase, Refusal> {
+    let mut named = std::pin::pin!(LiveDatabase::connect(name, uri, is_cluster, "backup"));
+    let Some(last_seen) = last_seen else { return named.await };
+    let other = || LiveDatabase::connect(name, &last_seen, is_cluster, "backup");
+    match tokio::time::timeout(LAST_SEEN_AFTER, &mut named).await {
+        Ok(Ok(live)) => Ok(live),
+        Ok(Err(error)) => other().await.or(Err(error)),
+        Err(_) => tokio::select! {
+            biased;
+            live = named => live,
+            Ok(live) = other() => Ok(live),
+        },
     }
 }

@@ -8,6 +8,7 @@ mod authorities;
 mod certificates;
 mod known;
 mod login;
+mod member;
 pub mod message;
 mod options;
 mod password;
@@ -21,6 +22,7 @@ use mongodb::Client;
 use mongodb::options::{ClientOptions, Tls};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+pub use member::{is_direct, member_uri};
 pub use password::{lacks_password, with_password};
 pub use pieces::MALFORMED;
 pub use reading::Reading;

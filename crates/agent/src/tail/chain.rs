@@ -1,7 +1,5 @@
 //! Builds a chain of slices: each frame names the last entry and the checksum of the one before.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_protocol::agent::TailOrder;
@@ -65,7 +63,7 @@ pub async fn seal(
     mut tip: TailOrder,
     mut runs: mpsc::Receiver<Run>,
     links: mpsc::Sender<SealedSlice>,
-) -> Result<Infallible, Stop> {
+) -> Result<(), Stop> {
     while let Some(run) = runs.recv().await {
         let (set, incarnation, previous) = (ctx.set.clone(), ctx.incarnation, tip);
         let sealed = ctx
@@ -78,7 +76,7 @@ pub async fn seal(
             break;
         }
     }
-    std::future::pending().await
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,14 +4,18 @@
 //! *sealing* each slice into a frame that names the one before, and *sending* frames in order. If the service is slow,
 //! the queues fill and reading stops. If the service reports another tip of the chain, all steps start again from
 //! there.
+//!
+//! If reading ends, the other steps go on until the service has acknowledged everything: the source may be gone for good.
 
 pub mod chain;
 pub mod read;
 pub mod resume_point;
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
 use headwater_host::Backoff;
 use headwater_protocol::agent::{RefusalKind, TailOrder};
 use tokio::sync::mpsc;
@@ -74,15 +78,16 @@ async fn steps(ctx: &StreamContext, order: TailOrder) -> Result<Infallible, Stop
     let (runs_in, runs) = mpsc::channel(READ_AHEAD);
     let (frames_in, frames) = mpsc::channel(SEALED_AHEAD);
     let slice_age = read::slice_age(order.slice_age_ms);
-    // When one step ends, the others are dropped.
-    tokio::select! {
-        end = read::run(ctx, order.after, slice_age, runs_in) => end,
-        end = chain::seal(ctx, order, runs, frames_in) => end,
-        end = ship(ctx, frames) => end,
-    }
+    ctx.status.unacknowledged.store(0, Ordering::Relaxed);
+    let (Err(end), (), ()) = tokio::try_join!(
+        read::run(ctx, order.after, slice_age, runs_in).map(Ok),
+        chain::seal(ctx, order.clone(), runs, frames_in),
+        ship(ctx, frames),
+    )?;
+    Err(end)
 }
 
-async fn ship(ctx: &StreamContext, mut frames: mpsc::Receiver<chain::SealedSlice>) -> Result<Infallible, Stop> {
+async fn ship(ctx: &StreamContext, mut frames: mpsc::Receiver<chain::SealedSlice>) -> Result<(), Stop> {
     while let Some(link) = frames.recv().await {
         let ack = match ctx.service.oplog(&ctx.set, link.frame).await {
             Ok(ack) => ack,
@@ -98,6 +103,7 @@ async fn ship(ctx: &StreamContext, mut frames: mpsc::Receiver<chain::SealedSlice
                 slice_age_ms: None,
             }));
         }
+        ctx.status.unacknowledged.fetch_sub(1, Ordering::Relaxed);
     }
-    std::future::pending().await
+    Ok(())
 }

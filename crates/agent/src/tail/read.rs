@@ -286,9 +286,12 @@ impl Reader<'_> {
     }
 
     async fn send(&mut self, run: Option<Run>) {
-        if let Some(run) = run
-            && self.out.send(run).await.is_err()
-        {
+        let Some(run) = run else { return };
+        self.ctx
+            .status
+            .unacknowledged
+            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        if self.out.send(run).await.is_err() {
             // The next steps are being dropped, and so is this one.
             std::future::pending::<()>().await;
         }

@@ -49,6 +49,11 @@ impl ReplicaSet {
         set
     }
 
+    /// Kills a member for good.
+    pub fn kill(&mut self, member: usize) {
+        self.member_mut(member).kill().unwrap();
+    }
+
     /// Kills a member and starts it again.
     pub async fn crash(&mut self, member: usize) {
         self.member_mut(member).kill().unwrap();

@@ -51,7 +51,9 @@ pub struct Kept {
     pub mistreat_every: u64,
     /// How many slices of each part are accepted; `None` for all.
     pub slices_at_most: Option<u32>,
-    /// How many slices were refused for that reason.
+    /// Whether oplog slices are refused, as by a store that is down.
+    pub refuses_oplog: bool,
+    /// How many slices were refused for one of these reasons.
     pub slices_refused: u64,
     requests: u64,
     /// Errors that a correct agent must never cause.
@@ -334,6 +336,10 @@ impl Kept {
     }
 
     fn oplog(&mut self, body: Bytes) -> Answer {
+        if self.refuses_oplog {
+            self.slices_refused += 1;
+            return Err(Refusal::new(RefusalKind::Unavailable, "the store is down"));
+        }
         let frame = Frame::open(FrameKind::OplogSlice, body).unwrap();
         let header: OplogSliceHeader = frame.header().unwrap();
         self.current(header.incarnation)?;

@@ -94,3 +94,30 @@ async fn a_truncated_oplog_is_reported_and_a_new_incarnation_starts_over() {
     check::every_document_is_there(&receiver, &client).await;
     agent.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_read_arrives_although_source_and_service_fail_together() {
+    let host = Host::real().unwrap();
+    let mut set = ReplicaSet::start(1, &[]).await;
+    let receiver = Receiver::start(&host).await;
+    protect(&receiver, &set.uri());
+    let agent = Agent::start_with(&host, &receiver, |settings| {
+        settings.source_timeout = Duration::from_secs(3)
+    });
+    check::caught_up(&receiver, set.client()).await;
+    receiver.kept().refuses_oplog = true;
+    let collection = set.client().database("shop").collection::<Document>("c");
+    collection.insert_one(doc! { "_id": "the last order" }).await.unwrap();
+    until("the agent has read it", || async { receiver.kept().slices_refused > 4 }).await;
+    set.kill(0);
+    until("the agent has lost its source", || async {
+        !receiver.kept().faults.is_empty()
+    })
+    .await;
+    // Its remaining attempts to read fail meanwhile.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    receiver.kept().refuses_oplog = false;
+    let is_it = |entry: &Vec<u8>| entry.windows(14).any(|bytes| bytes == b"the last order");
+    until("it arrives", || async { receiver.kept().entries.iter().any(is_it) }).await;
+    agent.stop().await;
+}

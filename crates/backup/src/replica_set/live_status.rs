@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_model::{Epoch, Incarnation, Namespace, Optime, limits};
+use headwater_model::{Epoch, Incarnation, Namespace, Optime, Ts, limits};
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamFault};
 use headwater_protocol::comparison::CompareOrder;
@@ -85,6 +85,8 @@ struct Inner {
     uncovered: Option<(Instant, Uncovered)>,
     /// The names of the source's collections, also of those that the filter leaves out.
     collections: Option<Arc<[Namespace]>>,
+    /// See [`LiveStatus::undecided_from`].
+    undecided_from: Option<Ts>,
     fetches: Vec<FetchRequest>,
     next_request: u64,
     groom_decision: String,
@@ -217,6 +219,16 @@ impl LiveStatus {
         self.lock().uncovered.clone()
     }
 
+    /// Records which transaction a comparison waits for.
+    pub fn set_undecided_from(&self, prepared: Option<Ts>) {
+        self.lock().undecided_from = prepared;
+    }
+
+    /// When the oldest undecided transaction was prepared, as of the last request of a comparison to the head.
+    pub fn undecided_from(&self) -> Option<Ts> {
+        self.lock().undecided_from
+    }
+
     /// Records the names of the source's collections.
     pub fn set_collections(&self, names: Arc<[Namespace]>) {
         self.lock().collections = Some(names);
@@ -257,7 +269,6 @@ impl LiveStatus {
 
 #[cfg(test)]
 mod tests {
-    use headwater_model::Ts;
 
     use super::*;
 

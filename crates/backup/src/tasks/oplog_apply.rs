@@ -306,7 +306,12 @@ impl OplogApplyWork {
     async fn answer_comparison(&mut self) -> Result<(), Fault> {
         let head = &mut self.head.head;
         let (applied, is_asked) = (head.applied(), self.read.is_some() || self.repair.is_some());
-        if !is_asked || head.is_ahead() || head.outlook(applied.ts).undecided() > 0 {
+        if !is_asked || head.is_ahead() {
+            return Ok(());
+        }
+        let outlook = head.outlook(applied.ts);
+        self.set.live_status.set_undecided_from(outlook.undecided_from());
+        if outlook.undecided() > 0 {
             return Ok(());
         }
         if let Some(request) = self.read.take_if(|request| request.at_least <= applied.ts) {

@@ -125,6 +125,9 @@ async fn a_restarted_agent_finds_a_set_whose_members_were_all_replaced() -> Resu
     case.headwater.agent()?.kill()?;
     case.headwater.start_agent().await?;
     until_stored(&case.headwater, written(2).await?).await?;
+    case.headwater
+        .json(&["diff", "--from", "latest", "--to", "source"])
+        .await?;
     case.until_status("the first incarnation", |set| set["incarnation"] == 1)
         .await
         .map(drop)

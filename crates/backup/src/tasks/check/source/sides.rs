@@ -43,12 +43,13 @@ pub struct Reach {
 impl Reach {
     async fn read<T: Send + 'static>(
         &self,
+        set: &ReplicaSetContext,
         at_least: Ts,
         read: impl FnOnce(&mut Head) -> T + Send + 'static,
     ) -> Result<T, Fault> {
         let (answer, answered) = oneshot::channel();
         let read = Box::new(move |head: &mut Head| _ = answer.send(read(head)));
-        of_head(self.head.read(ReadRequest { at_least, read }), answered).await
+        of_head(set, self.head.read(ReadRequest { at_least, read }), answered).await
     }
 }
 
@@ -63,13 +64,25 @@ pub(super) struct Sides {
     left_open: AtomicBool,
 }
 
-async fn of_head<T>(request: impl Future<Output = ()>, answer: oneshot::Receiver<T>) -> Result<T, Fault> {
+async fn of_head<T>(
+    set: &ReplicaSetContext,
+    request: impl Future<Output = ()>,
+    answer: oneshot::Receiver<T>,
+) -> Result<T, Fault> {
     match tokio::time::timeout(HEAD_WITHIN, request.then(|()| answer)).await {
         Ok(answer) => answer.map_err(|_| interrupted()),
-        Err(_) => Err(Fault::Retry(
-            "the head does not keep up with the source; see `headwater status`".to_owned(),
-        )),
+        Err(_) => Err(late(set.live_status.undecided_from())),
     }
+}
+
+/// Why the head has not answered. It waits while a transaction is undecided.
+fn late(undecided_from: Option<Ts>) -> Fault {
+    Fault::Retry(match undecided_from {
+        Some(prepared) => format!(
+            "the transaction that was prepared at {prepared} is neither committed nor aborted; its coordinator may be down"
+        ),
+        None => "the head does not keep up with the source; see `headwater status`".to_owned(),
+    })
 }
 
 fn interrupted() -> Fault {
@@ -78,7 +91,7 @@ fn interrupted() -> Fault {
 
 impl Sides {
     pub async fn open(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<Sides, Fault> {
-        let repair = reach.read(Ts::ZERO, Head::begin_repair).await?;
+        let repair = reach.read(set, Ts::ZERO, Head::begin_repair).await?;
         Ok(Sides {
             set: set.clone(),
             reach: reach.clone(),
@@ -120,13 +133,21 @@ impl Sides {
     ) -> Result<T, Fault> {
         let repair = self.repair.clone();
         let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| change(head, &repair));
-        self.reach.read(at_least, checked).await?.ok_or_else(interrupted)
+        self.reach
+            .read(&self.set, at_least, checked)
+            .await?
+            .ok_or_else(interrupted)
     }
 
     /// Lets the corrections take effect, and returns at which position.
     pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, Fault> {
         let (repair, (answer, answered)) = (self.repair.clone(), oneshot::channel());
-        of_head(self.reach.head.repair(RepairRequest { repair, kind, answer }), answered).await
+        of_head(
+            &self.set,
+            self.reach.head.repair(RepairRequest { repair, kind, answer }),
+            answered,
+        )
+        .await
     }
 
     /// Lets corrections take effect that only add what the head lacks.
@@ -205,6 +226,12 @@ pub(super) fn malformed(error: impl std::fmt::Display) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_undecided_transaction_is_not_taken_for_a_slow_head() {
+        assert!(late(Some(Ts::new(7, 1))).to_string().contains("prepared at 7,1"));
+        assert!(late(None).to_string().contains("does not keep up"));
+    }
 
     #[test]
     fn an_agent_without_its_source_is_not_called_absent() {
