@@ -128,7 +128,7 @@ pub fn store_fault(error: StoreError) -> Failure {
         return Failure::new(Exit::Failed, error.to_string()).help(help);
     }
     let exit = match error {
-        StoreError::Unavailable { .. } | StoreError::Full(_) => Exit::Retry,
+        StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_) => Exit::Retry,
         _ => Exit::Failed,
     };
     Failure::new(exit, format!("cannot use the store: {error}"))

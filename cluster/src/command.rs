@@ -675,6 +675,7 @@ impl Command {
             | Command::SetHeadStop { .. }
             | Command::Copy(_)
             | Command::AlertReached { .. } => Level::THIRD,
+            Command::AskCheck { kind, .. } if kind.copy().is_some() => Level::FOURTH,
             Command::RecordSourceId { .. } | Command::History(..) => Level::FOURTH,
             _ => Level::SECOND,
         }

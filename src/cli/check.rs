@@ -27,6 +27,9 @@ pub struct Stored {
     /// Only this snapshot: its id, or a unique suffix of it
     #[arg(long, value_name = "ID", add = complete::snapshots())]
     snapshot: Option<SnapshotId>,
+    /// Check this second copy instead of the primary store, and heal it
+    #[arg(long, value_name = "NAME", conflicts_with = "snapshot")]
+    copy: Option<String>,
     /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]
     no_wait: bool,
@@ -124,6 +127,7 @@ impl Stored {
         let request = CheckRequest {
             data: self.full,
             snapshot,
+            copy: self.copy,
             ..CheckRequest::default()
         };
         start(client, format, &name, &request, !self.no_wait).await
@@ -133,12 +137,24 @@ impl Stored {
 /// Starts the same check for every member of the deployment, and waits for them if `wait` is set.
 async fn start(client: &Client, format: Format, name: &Named, request: &CheckRequest, wait: bool) -> Outcome {
     let mut asked = Vec::new();
-    for member in name.members(client).await? {
+    let members = match request.source {
+        true => name.present_members(client).await?,
+        false => name.members(client).await?,
+    };
+    for member in members {
         let request = CheckRequest {
             replica_set: member,
             ..request.clone()
         };
-        asked.push(client.post(&path(&name.deployment, None), &request).await?);
+        let view: CheckView = client.post(&path(&name.deployment, None), &request).await?;
+        if view.copy != request.copy {
+            let failure = Failure::new(
+                Exit::Failed,
+                "the daemon cannot check a copy, and checks the primary store",
+            );
+            return Err(failure.help("upgrade the daemons to release 0.4.0"));
+        }
+        asked.push(view);
     }
     finish(client, format, asked, wait).await
 }
@@ -196,7 +212,11 @@ fn failure(view: &CheckView) -> Failure {
             Exit::Damaged,
             format!("{} found in {set}", counted(view.faults.max(1) as usize, "fault")),
         );
-        return failure.help(format!("`headwater verify status {set}` shows what is affected"));
+        return failure.help(match view.copy {
+            Some(_) => "the primary store could not heal the copy; `headwater snapshot take` gives it a new snapshot"
+                .to_owned(),
+            None => format!("`headwater verify status {set}` shows what is affected"),
+        });
     }
     let message = view.error.as_deref().unwrap_or("it could not be completed");
     Failure::new(Exit::Failed, format!("the {} check of {set}: {message}", kind(view)))
@@ -231,7 +251,9 @@ async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
 async fn before(client: &Client, view: &CheckView) -> Option<String> {
     let (deployment, set) = (view.replica_set.deployment(), view.replica_set.set());
     let status: CheckStatus = client.get(&path(deployment, Some(set))).await.ok()?;
-    let is_earlier = |other: &&CheckView| other.state == CheckState::Running && other.number < view.number;
+    let is_earlier = |other: &&CheckView| {
+        other.state == CheckState::Running && other.number < view.number && other.copy == view.copy
+    };
     match status.checks.iter().find(is_earlier) {
         Some(earlier) => Some(format!("check {} runs first", earlier.number)),
         None => waiting::trouble(client, deployment).await,
@@ -286,6 +308,7 @@ pub fn text(view: &CheckView) -> String {
         ("verified", verified(view)),
         ("read", rate(view)),
     ];
+    facts.extend(view.copy.clone().map(|name| ("copy", name)));
     facts.extend(view.snapshot.as_ref().map(|id| ("snapshot", id.to_string())));
     facts.extend(view.verification.as_ref().map(|verification| {
         let agree = if verification.agree { "agree" } else { "DO NOT agree" };
@@ -313,7 +336,9 @@ fn status_text(status: &CheckStatus) -> String {
     let rows = status.checks.iter().map(|view| {
         vec![
             view.number.to_string(),
-            kind(view).to_owned(),
+            view.copy
+                .iter()
+                .fold(kind(view).to_owned(), |kind, copy| format!("{kind} of {copy}")),
             state(view),
             view.ended
                 .clone()

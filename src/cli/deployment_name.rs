@@ -74,6 +74,15 @@ impl Named {
 
     /// The replica sets that are meant: the named one, or all of a sharded cluster. `None` stands for the only one.
     pub async fn members(&self, client: &Client) -> Outcome<Vec<Option<String>>> {
+        self.members_with(client, true).await
+    }
+
+    /// Like [`Named::members`], without the shards that have left the cluster.
+    pub async fn present_members(&self, client: &Client) -> Outcome<Vec<Option<String>>> {
+        self.members_with(client, false).await
+    }
+
+    async fn members_with(&self, client: &Client, with_removed: bool) -> Outcome<Vec<Option<String>>> {
         if self.member.is_some() {
             return Ok(vec![self.member.clone()]);
         }
@@ -83,6 +92,7 @@ impl Named {
             _ => view
                 .replica_sets
                 .iter()
+                .filter(|set| with_removed || !set.removed)
                 .map(|set| Some(set.name.set().to_owned()))
                 .collect(),
         })

@@ -140,6 +140,7 @@ fn origin(report: &Report) -> String {
     let tips = report
         .replica_sets
         .iter()
+        .filter(|set| !set.removed)
         .filter_map(|set| set.oplog.as_ref()?.1.parse::<Ts>().ok());
     let until = tips.min().map(|tip| {
         format!(

@@ -69,6 +69,8 @@ fn text(status: &StatusView) -> String {
     let mut out = table(&HEADER, rows, none) + &details(&status.replica_sets);
     out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
     out.extend(status.deployments.iter().map(|one| warnings(&one.name, &one.warnings)));
+    let of_store = status.replica_sets.iter().find_map(|set| set.store_warning.as_ref());
+    out.extend(of_store.map(|text| format!("\nwarning: the store: {text}")));
     out.extend(status.copies.iter().map(copy_text));
     for locks in &status.locks {
         out.push_str(&match &locks.until {
@@ -189,7 +191,11 @@ fn copy_text(copy: &CopyView) -> String {
         };
         format!("\ncopy {}: {}: {reach}{lacking}", copy.name, set.name)
     });
-    lines.collect()
+    let warning = copy
+        .warning
+        .as_ref()
+        .map(|text| format!("\nwarning: copy {}: {text}", copy.name));
+    lines.chain(warning).collect()
 }
 
 /// How long ago the last complete comparison with the source began, for the replica sets where that is longest.
@@ -297,6 +303,8 @@ pub mod samples {
             clocks: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
+            store_warning: None,
+            removed: false,
             storage: None,
             integrity: Default::default(),
         }

@@ -43,7 +43,7 @@ impl Tested {
         let at = past::resolved(client, &name, at).await?;
         let path = format!("/api/v1/deployments/{}/proof", name.deployment);
         let mut asked: Vec<CheckView> = Vec::new();
-        for member in name.members(client).await? {
+        for member in name.present_members(client).await? {
             let request = VerificationRequest {
                 at: at.clone(),
                 replica_set: member,

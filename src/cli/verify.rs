@@ -23,6 +23,7 @@ pub enum Verify {
   headwater verify data shop               check that no stored object is missing
   headwater verify data shop --full        also verify every checksum
   headwater verify data shop --full --snapshot ID
+  headwater verify data shop --full --copy vault
   headwater verify data shop/sh0           only one member of a sharded cluster\n")]
     Data(Stored),
     /// Test that a point in time can be restored: it is built in two ways, which must agree. Nothing is written to a server

@@ -11,7 +11,7 @@ use headwater_model::StoreUri;
 use headwater_model::limits::DOCTOR_STORE_S;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_store::backend::open::{self, Access, StoreUris};
-use headwater_store::objects::{Objects, StoreError};
+use headwater_store::objects::{Objects, StoreError, unless_immutable};
 use headwater_store::ownership;
 use tokio::time::{Instant, timeout};
 
@@ -53,9 +53,9 @@ pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diag
     let mut has_conditions = true;
     let test = async {
         let opened = open::open(&StoreUris::one(uri.clone()), Access::Write, host).await?;
-        round_trip(opened.objects.as_ref(), host).await?;
-        has_conditions = opened.without_conditions.is_empty();
-        Ok(())
+        let tested = round_trip(opened.objects.as_ref(), host).await;
+        has_conditions = opened.without_conditions.is_empty() || unless_immutable(tested.clone()).is_err();
+        tested
     };
     let found = judged(subject, uri, test).await;
     if has_conditions {
@@ -100,6 +100,12 @@ async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result
             "write, read, list and delete took {} ms",
             began.elapsed().as_millis()
         )),
+        Ok(Err(StoreError::Immutable { detail, .. })) => found(format!(
+            "write, read and list work, but it does not allow deleting objects: {detail}"
+        ))
+        .warning(
+            "backups work, and space is freed once it does; without a retention rule, grant the permission to delete",
+        ),
         Ok(Err(error)) => found(error.to_string()).failed(help),
         Err(_) => found(format!("it did not answer within {DOCTOR_STORE_S} s")).failed(help),
     }
@@ -110,9 +116,9 @@ async fn round_trip(objects: &dyn Objects, host: &Host) -> Result<(), StoreError
     let content = Bytes::from(key.clone());
     objects.put_new(&key, content.clone()).await?;
     let (read, listed) = (objects.get(&key).await, objects.list(&key).await);
-    objects.delete(&key).await?;
+    let deleted = objects.delete(&key).await;
     match read? == content && listed?.len() == 1 {
-        true => Ok(()),
+        true => deleted,
         false => Err(StoreError::refused(&key, "it does not return what was just written")),
     }
 }

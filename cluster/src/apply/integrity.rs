@@ -59,6 +59,7 @@ fn forget_old(known: &mut Integrity) {
         CheckKind::Scrub => 2,
         CheckKind::RestoreVerification(_) => 3,
         CheckKind::Source { .. } => 4,
+        CheckKind::Copy { .. } => 5,
     };
     let mut kept: BTreeMap<u8, usize> = BTreeMap::new();
     let mut gone = Vec::new();

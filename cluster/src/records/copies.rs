@@ -59,4 +59,7 @@ pub struct Reach {
     /// The first of the snapshots that a user has kept, held or dated, and that it will never get. Since level 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacking: Vec<SnapshotId>,
+    /// Why the copy frees no space, if it has lately rejected a deletion. Since level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<String>,
 }

@@ -75,6 +75,23 @@ pub enum CheckKind {
         /// Whether differences are only reported, and not repaired.
         dry_run: bool,
     },
+    /// A check of a second copy, which the leader carries out. From level 4 on.
+    Copy {
+        /// The name of the copy.
+        name: String,
+        /// Whether every byte is read.
+        full: bool,
+    },
+}
+
+impl CheckKind {
+    /// The copy that is checked.
+    pub fn copy(&self) -> Option<&str> {
+        match self {
+            CheckKind::Copy { name, .. } => Some(name),
+            _ => None,
+        }
+    }
 }
 
 /// A requested check.

@@ -30,6 +30,9 @@ impl Verification {
     /// Requests a check; [`Verification::check`] shows its progress.
     pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, Refusal> {
         let set = self.chosen_set(name, request.replica_set.as_deref())?;
+        if let Some(copy) = &request.copy {
+            return self.ask_for(set, self.of_copy(copy, request)?, None).await;
+        }
         let kind = match (request.source, request.data) {
             (true, full) => state::CheckKind::Source {
                 full,
@@ -39,6 +42,22 @@ impl Verification {
             (false, false) => state::CheckKind::Structure,
         };
         self.ask_for(set, kind, request.snapshot.clone()).await
+    }
+
+    fn of_copy(&self, name: &str, request: &CheckRequest) -> Result<state::CheckKind, Refusal> {
+        if request.source || request.snapshot.is_some() {
+            return Err(Refusal::invalid(
+                "a copy is checked as a whole: omit `source` and `snapshot`",
+            ));
+        }
+        if !self.ctx.control.state().copies.contains_key(name) {
+            let message = format!("there is no copy {name:?}; `headwater status` shows the copies");
+            return Err(Refusal::new(RefusalKind::NotFound, message));
+        }
+        Ok(state::CheckKind::Copy {
+            name: name.to_owned(),
+            full: request.data,
+        })
     }
 
     /// Requests a restore verification.
@@ -199,13 +218,14 @@ fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
         number,
         replica_set: set.clone(),
         kind: match check.kind {
-            state::CheckKind::Structure => CheckKind::Structure,
-            state::CheckKind::Data => CheckKind::Data,
+            state::CheckKind::Structure | state::CheckKind::Copy { full: false, .. } => CheckKind::Structure,
+            state::CheckKind::Data | state::CheckKind::Copy { full: true, .. } => CheckKind::Data,
             state::CheckKind::Scrub => CheckKind::Scrub,
             state::CheckKind::RestoreVerification(_) => CheckKind::RestoreVerification,
             state::CheckKind::Source { .. } => CheckKind::Source,
         },
         snapshot: check.snapshot.clone(),
+        copy: check.kind.copy().map(str::to_owned),
         state: match standing.state {
             state::CheckState::Running => CheckState::Running,
             state::CheckState::Finished if standing.faults == 0 && !disagrees => CheckState::Sound,
@@ -280,10 +300,10 @@ fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> boo
 /// When the last check of the whole backup ended that found no fault.
 pub(crate) fn last_sound_ms(known: &state::Integrity) -> Option<i64> {
     last_ended_ms(known, |check| {
-        // These two read other things than what is stored, or not all of it.
+        // These read other things than what is stored, or not all of it.
         let is_verification = matches!(
             check.kind,
-            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. }
+            state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. } | state::CheckKind::Copy { .. }
         );
         check.standing.state == state::CheckState::Finished
             && check.standing.faults == 0

@@ -25,6 +25,7 @@ pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
         name: name.clone(),
         store: copy.store.clone(),
         problem: copy.problem.clone().map(|(_, why)| why),
+        warning: copy.sets.values().find_map(|reach| reach.rejection.clone()),
         master_keys: Vec::from_iter(
             copy.sets
                 .values()

@@ -156,6 +156,7 @@ impl Schedules {
             asked: grooming.asked.is_some(),
             last: grooming.last.as_ref(),
             packs_bytes: set.repository.blocks().stats().stored_bytes,
+            is_full: self.ctx.store_health.is_full(),
             now_ms: self.ctx.now_ms(),
         };
         let figures = when::figures(rules, &seen);

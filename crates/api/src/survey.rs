@@ -347,6 +347,8 @@ impl StatusViews {
             clocks: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
+            store_warning: None,
+            removed: member_of(state, id).is_some_and(|member| member.removed),
             storage: None,
             integrity: crate::checks::integrity_status(state, id, self.ctx.now_ms()),
         }
@@ -469,6 +471,8 @@ impl StatusViews {
             }),
             clocks: report.clocks,
             unknown_options: set.live_status.unknown_options(),
+            store_warning: self.ctx.store_health.rejection(),
+            removed: member_of(&state, id).is_some_and(|member| member.removed),
             unmatched_patterns: state.filter_of(id.deployment()).zip(set.live_status.collections()).map(
                 |(filter, names)| {
                     filter

@@ -233,6 +233,13 @@ pub const UPKEEP_INTERVALS_MAX: usize = 5;
 
 /// Second copies of one cluster. The leader reads every new block once for each.
 pub const COPIES_MAX: usize = 4;
+/// How long a request to a bucket is repeated after its first failure. Callers have limits of their own, and another daemon
+/// may take over.
+pub const STORE_RETRY_SECONDS: u64 = 30;
+/// How long deletions rest after a store has rejected one. Each attempt is billed, and retention rules count in days.
+pub const REJECTED_DELETION_REST_SECONDS: u64 = 3600;
+/// A groom ends once so many packs of a replica set wait for the store to allow their deletion: the control state lists them.
+pub const UNDELETED_PACKS_MAX: usize = 1024;
 /// How often a leader writes a marker if it writes no catalog. A store that is set back by less may go unnoticed until a check.
 pub const MARKER_INTERVAL_SECONDS: u64 = 60;
 /// The markers of one store that the control state remembers. The store keeps three; the others failed, or arrive late.

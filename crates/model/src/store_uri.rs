@@ -3,7 +3,7 @@
 //! * `file:/path/to/folder`
 //! * `mongodb://user@host1,host2,host3/database?passwordFile=/path&…` (and `mongodb+srv:`); all other options are those
 //!   of the driver
-//! * `s3://bucket/prefix?region=…&endpoint=…&pathStyle=…&caFile=…&credentialsFile=…&profile=…&proxy=…&conditions=…&checksum=…&asOf=…`
+//! * `s3://bucket/prefix?region=…&endpoint=…&pathStyle=…&caFile=…&credentialsFile=…&profile=…&proxy=…&conditions=…&checksum=…&sse=…&sseKmsKeyId=…&asOf=…`
 //! * `gs://bucket/prefix?credentialsFile=…&endpoint=…&caFile=…&proxy=…&conditions=…`
 //! * `az://container/prefix?account=…&keyFile=…&endpoint=…&caFile=…&proxy=…&conditions=…`
 //!
@@ -70,8 +70,40 @@ pub struct S3Store {
     pub conditions: Conditions,
     /// The checksum that is sent with each object. `None`: CRC-64 to Amazon, none to other services.
     pub checksum: Option<ChecksumKind>,
+    /// The server-side encryption that each write asks for. `None`: that of the environment, otherwise the bucket's default.
+    pub sse: Option<ServerSideEncryption>,
+    /// The KMS key for it. `None`: that of the environment, otherwise the account's key for S3.
+    pub sse_kms_key_id: Option<String>,
     /// Reads a versioned bucket as it was at this time. `None`: as it is.
     pub as_of: Option<jiff::Timestamp>,
+}
+
+/// How S3 encrypts an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerSideEncryption {
+    /// With a key of S3.
+    Aes256,
+    /// With a key of KMS.
+    Kms,
+    /// Twice, with a key of KMS.
+    KmsDualLayer,
+}
+
+impl ServerSideEncryption {
+    /// Its name in the header, and in the URI.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Aes256 => "AES256",
+            Self::Kms => "aws:kms",
+            Self::KmsDualLayer => "aws:kms:dsse",
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let mut all = [Self::Aes256, Self::Kms, Self::KmsDualLayer].into_iter();
+        all.find(|kind| kind.text().eq_ignore_ascii_case(text))
+            .ok_or_else(|| "sse must be AES256, aws:kms or aws:kms:dsse".to_owned())
+    }
 }
 
 /// A checksum that S3 verifies.
@@ -262,15 +294,25 @@ fn s3(text: &str) -> Result<S3Store, String> {
             ("checksum", "crc64nvme") => store.checksum = Some(ChecksumKind::Crc64Nvme),
             ("checksum", "sha256") => store.checksum = Some(ChecksumKind::Sha256),
             ("checksum", "none") => store.checksum = Some(ChecksumKind::None),
+            ("sse", _) => store.sse = Some(ServerSideEncryption::parse(&value)?),
+            ("sseKmsKeyId", key) if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                return Err("sseKmsKeyId must be the id, alias or ARN of a KMS key".to_owned());
+            }
+            ("sseKmsKeyId", _) => store.sse_kms_key_id = Some(value),
             ("asOf", _) => store.as_of = Some(value.parse().map_err(|_| AS_OF)?),
             ("checksum", _) => return Err("checksum must be crc64nvme, sha256 or none".to_owned()),
             _ => {
                 return Err(format!(
                     "unknown option {name:?}; supported options are region, endpoint, pathStyle, caFile, \
-                     credentialsFile, profile, proxy, conditions, checksum, asOf"
+                     credentialsFile, profile, proxy, conditions, checksum, sse, sseKmsKeyId, asOf"
                 ));
             }
         }
+    }
+    if store.sse_kms_key_id.is_some()
+        && *store.sse.get_or_insert(ServerSideEncryption::Kms) == ServerSideEncryption::Aes256
+    {
+        return Err("sse=AES256 takes no sseKmsKeyId: write sse=aws:kms".to_owned());
     }
     Ok(store)
 }
@@ -457,7 +499,8 @@ mod tests {
     #[test]
     fn a_bucket_has_its_options() {
         let text = "s3://ID:se%2Fcret@backups/a/b/?region=eu-1&endpoint=http://h:9000/&pathStyle=true&caFile=/ca.pem\
-                    &credentialsFile=/c&profile=p&proxy=http://u:p%2540w@proxy:3128&conditions=warn";
+                    &credentialsFile=/c&profile=p&proxy=http://u:p%2540w@proxy:3128&conditions=warn\
+                    &sseKmsKeyId=alias/backup";
         let due = S3Store {
             bucket: "backups".into(),
             prefix: "a/b".into(),
@@ -471,9 +514,14 @@ mod tests {
             proxy: Some("http://u:p%40w@proxy:3128".into()),
             conditions: Conditions::Warn,
             checksum: None,
+            sse: Some(ServerSideEncryption::Kms),
+            sse_kms_key_id: Some("alias/backup".into()),
             as_of: None,
         };
         assert_eq!(text.parse(), Ok(StoreUri::S3(due)));
+        for wrong in ["sse=on", "sse=AES256&sseKmsKeyId=k", "sseKmsKeyId=", "sseKmsKeyId=k%0A"] {
+            assert!(format!("s3://backups?{wrong}").parse::<StoreUri>().is_err(), "{wrong}");
+        }
     }
 
     #[test]

@@ -214,6 +214,12 @@ pub struct ReplicaSetStatus {
     /// The include patterns of the filter that match no collection here; missing while the collections are not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched_patterns: Option<Vec<String>>,
+    /// Why the store frees no space for its owner, although it takes backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_warning: Option<String>,
+    /// Whether it is a shard that has left its cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
     /// The space that the backup takes in the store; `null` if the node that does the work does not answer.
     #[serde(default)]
     pub storage: Option<StorageView>,

@@ -15,6 +15,9 @@ pub struct CopyView {
     pub store: String,
     /// Why that store cannot be used.
     pub problem: Option<String>,
+    /// Why that store frees no space, although it takes backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The master keys that a recovery from it needs.
     pub master_keys: Vec<MasterKeyId>,
     /// What it had of each replica set when it last answered.

@@ -22,6 +22,9 @@ pub struct CheckRequest {
     /// The only snapshot to check; without it everything is checked.
     #[serde(default)]
     pub snapshot: Option<SnapshotId>,
+    /// The second copy to check instead of the first store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
     /// The replica set of the deployment; needed if it has more than one.
     #[serde(default)]
     pub replica_set: Option<String>,
@@ -110,6 +113,9 @@ pub struct CheckView {
     pub kind: CheckKind,
     /// The only snapshot that is checked; `null` if everything is.
     pub snapshot: Option<SnapshotId>,
+    /// The second copy that is checked; missing for the first store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
     /// Whether it runs or how it ended.
     pub state: CheckState,
     /// When it was requested, as RFC 3339.

@@ -118,7 +118,8 @@ pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catal
 }
 
 async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), StoreError> {
-    for name in names {
+    // The oldest first: a retention rule releases them in this order.
+    for name in names.iter().rev() {
         objects.delete(&name.key()).await?;
     }
     Ok(())

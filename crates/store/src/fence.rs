@@ -9,6 +9,7 @@
 //! epoch. What a writer deletes must be of its own epoch or an older one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use headwater_model::Epoch;
 
@@ -22,26 +23,57 @@ pub struct Fence {
     objects: Arc<dyn Objects>,
     folder: String,
     epoch: Epoch,
+    /// Whether the store was too full for the record. Every check tries again, and so every write of a pack does.
+    is_deferred: AtomicBool,
 }
 
 impl Fence {
     /// Fences all writers with an epoch below `epoch`. [`StoreError::Fenced`] if there is a record of a higher one
     /// already.
     pub async fn claim(objects: Arc<dyn Objects>, prefix: &str, epoch: Epoch) -> Result<Arc<Fence>, StoreError> {
-        let fence = Fence {
+        let fence = Fence::new(objects, prefix, epoch);
+        fence.write().await?;
+        fence.remove_lower().await
+    }
+
+    /// Like [`Fence::claim`], but in a full store the record follows once there is space: only its owner can groom a replica
+    /// set. Meanwhile the control state alone stops a former owner, which suffices unless an initial sync runs.
+    pub async fn claim_or_defer(
+        objects: Arc<dyn Objects>,
+        prefix: &str,
+        epoch: Epoch,
+    ) -> Result<Arc<Fence>, StoreError> {
+        let fence = Fence::new(objects, prefix, epoch);
+        match fence.write().await {
+            Err(StoreError::Full(_)) => {
+                fence.is_deferred.store(true, Ordering::SeqCst);
+                Ok(Arc::new(fence))
+            }
+            Err(error) => Err(error),
+            Ok(()) => fence.remove_lower().await,
+        }
+    }
+
+    fn new(objects: Arc<dyn Objects>, prefix: &str, epoch: Epoch) -> Fence {
+        Fence {
             objects,
             folder: format!("{prefix}fence/"),
             epoch,
-        };
-        fence.write().await?;
-        // If two writers claim at the same time, at least one of them sees the record of the other.
-        for lower in fence.check().await? {
-            tidied(
-                "the fence of a former owner",
-                fence.objects.delete(&fence.key(lower)).await,
-            );
+            is_deferred: AtomicBool::new(false),
         }
-        Ok(Arc::new(fence))
+    }
+
+    async fn remove_lower(self) -> Result<Arc<Fence>, StoreError> {
+        // If two writers claim at the same time, at least one of them sees the record of the other.
+        let lower = self.check().await?;
+        let removal = async {
+            for epoch in lower {
+                self.objects.delete(&self.key(epoch)).await?;
+            }
+            Ok(())
+        };
+        tidied("the fence of a former owner", removal.await);
+        Ok(Arc::new(self))
     }
 
     /// The highest epoch that has claimed the fence of `prefix`.
@@ -56,7 +88,11 @@ impl Fence {
 
     /// Writes this writer's record, unless there is one of a higher epoch.
     pub async fn write(&self) -> Result<(), StoreError> {
-        self.check().await?;
+        self.lower_epochs().await?;
+        self.put_record().await
+    }
+
+    async fn put_record(&self) -> Result<(), StoreError> {
         let record = json_record::seal(KIND, &self.epoch.0)?;
         self.objects.put_new(&self.key(self.epoch.0), record).await.map(drop)
     }
@@ -64,6 +100,9 @@ impl Fence {
     /// Whether the record is still there. Only a successor removes it, which is [`StoreError::Fenced`]; so `false` means that
     /// another program deletes objects.
     pub async fn is_there(&self) -> Result<bool, StoreError> {
+        if self.is_deferred.load(Ordering::SeqCst) {
+            return self.check().await.map(|_| true);
+        }
         match self.objects.size(&self.key(self.epoch.0)).await {
             Err(StoreError::NotFound(_)) => self.check().await.map(|_| false),
             found => found.map(|_| true),
@@ -77,6 +116,17 @@ impl Fence {
 
     /// Fails if there is a record of a higher epoch; returns the lower epochs that left records.
     pub async fn check(&self) -> Result<Vec<u64>, StoreError> {
+        if self.is_deferred.load(Ordering::SeqCst) {
+            match self.put_record().await {
+                Ok(()) => self.is_deferred.store(false, Ordering::SeqCst),
+                Err(StoreError::Full(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.lower_epochs().await
+    }
+
+    async fn lower_epochs(&self) -> Result<Vec<u64>, StoreError> {
         let mut lower = Vec::new();
         for object in self.objects.list(&self.folder).await? {
             let name = object.key.strip_prefix(&self.folder).unwrap_or_default();

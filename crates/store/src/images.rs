@@ -14,7 +14,7 @@ use headwater_protocol::frame::{self, Frame, FrameKind};
 use serde::{Deserialize, Serialize};
 
 use crate::fence::Fence;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Put, StoreError, put_unless_same};
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -80,7 +80,7 @@ impl ImageStore {
     /// Stores an image that was read from another store, also in the place of a damaged one.
     pub async fn replace(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
         let (key, bytes) = self.framed(name, manifest).await?;
-        self.objects.put(&key, bytes).await
+        put_unless_same(self.objects.as_ref(), &key, bytes).await
     }
 
     /// Stores an image, durably. If another image has this name, the call is refused.

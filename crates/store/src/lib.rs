@@ -34,6 +34,7 @@ pub mod pack;
 mod refusal;
 pub mod release;
 pub mod repository;
+mod revisions;
 pub mod sealed;
 mod slice_error;
 pub mod sync_store;

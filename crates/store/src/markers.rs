@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_model::limits;
 
 use crate::objects::{Objects, StoreError, tidied};
 
@@ -77,21 +78,31 @@ pub async fn last_knock(objects: &dyn Objects) -> Result<Option<Bytes>, StoreErr
     }
 }
 
-/// Knocks, and runs `watch` meanwhile. Without the knock, it still sees a cluster that has other things to write.
-pub async fn while_knocking<T>(objects: &dyn Objects, token: u64, watch: impl Future<Output = T>) -> T {
-    if let Err(error) = objects.put(KNOCK, format!("{token:016x}\n").into()).await {
-        tracing::warn!(%error, "cannot ask whether another cluster writes to the store");
-    }
-    let seen = watch.await;
+/// Knocks, and runs `watch` meanwhile, which gets the time by which an answer may be later than usual: where the last knock
+/// cannot be replaced, only the next regular marker shows a leader.
+pub async fn while_knocking<T, F: Future<Output = T>>(
+    objects: &dyn Objects,
+    token: u64,
+    watch: impl FnOnce(Duration) -> F,
+) -> T {
+    let delay = match objects.put(KNOCK, format!("{token:016x}\n").into()).await {
+        Ok(()) => Duration::ZERO,
+        Err(StoreError::Immutable { .. }) => Duration::from_secs(limits::MARKER_INTERVAL_SECONDS),
+        Err(error) => {
+            tracing::warn!(%error, "cannot ask whether another cluster writes to the store");
+            Duration::ZERO
+        }
+    };
+    let seen = watch(delay).await;
     tidied("the knock", objects.delete(KNOCK).await);
     seen
 }
 
 /// Whether any leader answers a knock within `patience`.
 pub async fn has_writer(objects: &dyn Objects, token: u64, patience: Duration) -> Result<bool, StoreError> {
-    let before = list(objects).await?;
-    let watch = async {
-        let end = tokio::time::Instant::now() + patience;
+    let before = &list(objects).await?;
+    let watch = |delay: Duration| async move {
+        let end = tokio::time::Instant::now() + patience + delay;
         while tokio::time::Instant::now() < end {
             tokio::time::sleep(Duration::from_secs(2)).await;
             if list(objects).await?.iter().any(|marker| !before.contains(marker)) {

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 
-use crate::objects::{ObjectMeta, Objects, StoreError};
+use crate::objects::{ObjectMeta, Objects, StoreError, put_unless_same, unless_immutable};
 use crate::ownership;
 use crate::release;
+use crate::revisions;
 
 /// How many objects are copied at once: each may be a pack, and is in memory.
 const AT_ONCE: usize = 8;
@@ -26,7 +27,7 @@ pub struct CopyPlan {
 
 /// Whether an object can change without changing its length. Almost all keys are written only once.
 fn may_change(key: &str) -> bool {
-    key == release::KEY || key.starts_with("keys/") || key.contains("/restores/")
+    revisions::is_of(release::KEY, key) || key.starts_with("keys/") || key.contains("/restores/")
 }
 
 impl CopyPlan {
@@ -65,7 +66,7 @@ impl CopyPlan {
             let object = object.clone();
             async move {
                 match from.get(&object.key).await {
-                    Ok(bytes) => to.put(&object.key, bytes).await?,
+                    Ok(bytes) => put_unless_same(to, &object.key, bytes).await?,
                     // A groom removed it since the listing.
                     Err(StoreError::NotFound(_)) => {}
                     Err(error) => return Err(error),
@@ -80,7 +81,8 @@ impl CopyPlan {
             .try_collect::<Vec<()>>()
             .await?;
         for key in &self.remove {
-            to.delete(key).await?;
+            // What stays is a leftover there, as it was here before it was removed.
+            unless_immutable(to.delete(key).await)?;
         }
         Ok(())
     }

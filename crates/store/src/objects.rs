@@ -19,6 +19,17 @@ pub enum StoreError {
     /// The store is full. Nothing was acknowledged; retry after space was freed.
     #[error("the store is full while writing {0}: free space or enlarge it; nothing acknowledged is lost")]
     Full(String),
+    /// A retention rule or a missing right forbids replacing or deleting an object. New objects can still be written.
+    #[error("the store does not allow replacing or deleting {key}: {detail}")]
+    Immutable {
+        /// The object.
+        key: String,
+        /// The service's reason.
+        detail: String,
+    },
+    /// The object is in a storage class from which it cannot be read.
+    #[error("object {0} was moved to an archive class: restore it there, and remove the lifecycle rule that moved it")]
+    Archived(String),
     /// A temporary error: retry later.
     #[error("the store did not answer for {key}: {detail}")]
     Unavailable {
@@ -215,8 +226,27 @@ pub trait Objects: Send + Sync + 'static {
 /// Takes the outcome of a step that only removes what no longer counts. Its failure must not stop the work that it follows,
 /// since a key without the right to delete would then stop the backup.
 pub fn tidied<T>(what: &str, outcome: Result<T, StoreError>) {
-    if let Err(error) = outcome {
+    if let Err(error) = unless_immutable(outcome) {
         tracing::warn!(%error, "{what} cannot be removed from the store now");
+    }
+}
+
+/// Takes the outcome of a deletion that may wait until the store allows it. The health of the store shows the rejection.
+pub fn unless_immutable<T>(outcome: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match outcome {
+        Err(error @ StoreError::Immutable { .. }) => {
+            tracing::debug!(%error, "a deletion has to wait");
+            Ok(None)
+        }
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Like [`Objects::put`], and it also succeeds if the store forbids replacing an object that has these bytes already.
+pub async fn put_unless_same(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+    match objects.put(key, bytes.clone()).await {
+        Err(StoreError::Immutable { .. }) if objects.get(key).await? == bytes => Ok(()),
+        put => put,
     }
 }
 

@@ -15,7 +15,8 @@ use serde::Deserialize;
 
 use crate::catalog;
 use crate::json_record;
-use crate::objects::{Objects, StoreError};
+use crate::objects::{Objects, StoreError, put_unless_same};
+use crate::revisions;
 
 /// The key of the record.
 pub const KEY: &str = "cluster";
@@ -28,15 +29,8 @@ const RULE: &str = "check whether a lifecycle rule deletes old objects there. Ba
 
 /// The cluster that the store belongs to; `None` if it has no claim.
 pub async fn owner(objects: &dyn Objects) -> Result<Option<String>, StoreError> {
-    read_record(objects, KIND, KEY).await
-}
-
-async fn read_record(objects: &dyn Objects, kind: &str, key: &str) -> Result<Option<String>, StoreError> {
-    match objects.get(key).await {
-        Ok(bytes) => json_record::open(kind, key, &bytes).map(Some),
-        Err(StoreError::NotFound(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
+    let bytes = revisions::read(objects, KEY).await?;
+    bytes.map(|bytes| json_record::open(KIND, KEY, &bytes)).transpose()
 }
 
 /// Claims the store for `cluster`; repeating it is harmless. [`StoreError::Refused`] if it belongs to another one.
@@ -49,7 +43,7 @@ pub async fn write_owner(objects: &dyn Objects, cluster: &str) -> Result<(), Sto
 /// Claims the store for `cluster` although it belongs to another one: for a cluster that is recovered from it. Daemons
 /// of the former cluster find that the store is no longer theirs.
 pub async fn take_over(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
-    objects.put(KEY, json_record::seal(KIND, &cluster)?).await?;
+    revisions::write(objects, KEY, json_record::seal(KIND, &cluster)?).await?;
     require_owner(objects, cluster).await
 }
 
@@ -182,17 +176,21 @@ fn left_key(part: &str) -> String {
 
 /// Whether an object describes the store itself and is no part of a backup.
 pub fn is_about_place(key: &str) -> bool {
-    key == KEY || key.starts_with("left-")
+    revisions::is_of(KEY, key) || key.starts_with("left-")
 }
 
 /// Records that a part, `oplog` or `sync`, is stored at `to` from now on.
 pub async fn mark_moved(objects: &dyn Objects, part: &str, to: &str) -> Result<(), StoreError> {
-    objects.put(&left_key(part), json_record::seal(LEFT, &to)?).await
+    put_unless_same(objects, &left_key(part), json_record::seal(LEFT, &to)?).await
 }
 
 /// Where a part was moved, if it is no longer stored here.
 pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<String>, StoreError> {
-    read_record(objects, LEFT, &left_key(part)).await
+    let key = left_key(part);
+    match objects.get(&key).await {
+        Err(StoreError::NotFound(_)) => Ok(None),
+        read => json_record::open(LEFT, &key, &read?).map(Some),
+    }
 }
 
 /// Records that the part is stored here again.

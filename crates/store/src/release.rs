@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json_record;
 use crate::objects::{Objects, StoreError};
+use crate::revisions;
 
 /// The key of the record.
 pub const KEY: &str = "release";
@@ -23,12 +24,14 @@ pub struct Needs {
 
 /// Records what the store requires from now on.
 pub async fn announce(objects: &dyn Objects, needs: &Needs) -> Result<(), StoreError> {
-    objects.put(KEY, json_record::seal(KIND, needs)?).await
+    revisions::write(objects, KEY, json_record::seal(KIND, needs)?).await
 }
 
 /// [`StoreError::Refused`] when the store needs a higher level than `level`, which version `own` has.
 pub async fn check(objects: &dyn Objects, level: u32, own: &str) -> Result<(), StoreError> {
-    let bytes = objects.get(KEY).await;
+    let Some(bytes) = revisions::read(objects, KEY).await.transpose() else {
+        return Ok(());
+    };
     match bytes.and_then(|bytes| json_record::open::<Needs>(KIND, KEY, &bytes)) {
         Ok(needs) if needs.level > level => {
             let Needs { version, .. } = needs;
@@ -38,7 +41,7 @@ pub async fn check(objects: &dyn Objects, level: u32, own: &str) -> Result<(), S
             );
             Err(StoreError::refused(KEY, detail))
         }
-        Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
+        Ok(_) => Ok(()),
         // The requirement cannot be read, which is no reason to stop: every other object has its own format version.
         Err(error @ StoreError::Damaged { .. }) => {
             tracing::warn!("cannot read which version the store needs: {error}");

@@ -40,28 +40,28 @@ impl Repository {
         replica_set: &ReplicaSetId,
         epoch: Epoch,
     ) -> Result<Repository, StoreError> {
-        Self::open_without(
+        let fence = Fence::claim(objects.clone(), &prefix(replica_set), epoch).await?;
+        Self::open_fenced(
             objects,
             host,
             replica_set,
-            epoch,
+            fence,
             &BTreeSet::new(),
             PackSettings::default(),
         )
         .await
     }
 
-    /// Like [`Repository::open`]; blocks in `condemned` packs count as absent.
-    pub async fn open_without(
+    /// Like [`Repository::open`], with a fence that is claimed already. Blocks in `condemned` packs count as absent.
+    pub async fn open_fenced(
         objects: Arc<dyn Objects>,
         host: &Host,
         replica_set: &ReplicaSetId,
-        epoch: Epoch,
+        fence: Arc<Fence>,
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Result<Repository, StoreError> {
         let prefix = prefix(replica_set);
-        let fence = Fence::claim(objects.clone(), &prefix, epoch).await?;
         let blocks = PackStore::open_fenced(objects.clone(), host, &prefix, fence.clone(), condemned, settings).await?;
         Ok(Self::with(objects, replica_set, blocks, Some(fence)))
     }

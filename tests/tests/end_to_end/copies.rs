@@ -149,6 +149,8 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     let snapshot = format!("snapshot:{}", snapshots[0]["id"].as_str().context("no snapshot")?);
     until_copied(&first, "0,0", 1).await?;
 
+    let own_store = format!("file:{}/store", text(&first.node_folder())?);
+
     // Without the agent, nothing can come from the source.
     first.agent()?.kill()?;
     for is_deleted in [false, true] {
@@ -162,13 +164,41 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
             flip(&pack, |len| len / 2)?;
         }
         first.start_daemon().await?;
-        ask(&first, "verify data default --full").await?;
+        // The restore meets the damage before any check does.
         is_restored(&env, &first, &["--at", &snapshot], &original).await?;
+        ask(&first, "verify data default --full").await?;
+        ends(&first, "verify status default", 0, "repaired").await?;
     }
+    is_restored(&env, &first, &["--store", &own_store, "--at", &snapshot], &original).await?;
+
+    // The oplog heals in both directions. The copy has none from before its first snapshot.
+    let (earlier, copied) = (opened(&own_store).await?, opened(&copy).await?);
+    let earlier = [earlier.list("rs/").await?, copied.list("rs/").await?].concat();
+    first.start_agent().await?;
+    let (at, changed) = (change(&first, &source).await?, held(&source).await?);
+    until_copied(&first, &change(&first, &source).await?, 1).await?;
+    let largest = async |store: &str| {
+        let all = opened(store).await?.list("rs/default/rs0/oplog/").await?;
+        let all = all
+            .into_iter()
+            .filter(|object| !object.key.contains("/manifest/") && !earlier.contains(object));
+        let largest = all.max_by_key(|object| object.size).context("no oplog")?;
+        anyhow::Ok(std::path::Path::new(&store["file:".len()..]).join(largest.key))
+    };
+    flip(&largest(&own_store).await?, |len| len / 3)?;
+    is_restored(&env, &first, &["--at", &at], &changed).await?;
+    ask(&first, "verify data default --full").await?;
+    flip(&largest(&copy).await?, |_| 100)?;
+    ends(&first, "verify data default --full --copy vault", 0, "1 fault repaired").await?;
+    for store in [&own_store, &copy] {
+        is_restored(&env, &first, &["--store", store, "--at", &at], &changed).await?;
+    }
+    ends(&first, "doctor", 0, "copy vault in").await?;
+    first.agent()?.kill()?;
 
     // A cluster that is recovered from the first store continues the copy, with another master key.
     first.daemon()?.kill()?;
-    let mut second = recovered(daemon().await?, &format!("file:{}/store", text(&first.node_folder())?)).await?;
+    let mut second = recovered(daemon().await?, &own_store).await?;
     second.start_agent().await?;
     let (at, changed) = (change(&second, &source).await?, held(&source).await?);
     until_copied(&second, &at, 1).await?;
@@ -200,5 +230,13 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     })
     .await?;
     let at = change(&second, &source).await?;
-    is_restored(&env, &second, &["--at", &at], &held(&source).await?).await
+    is_restored(&env, &second, &["--at", &at], &held(&source).await?).await?;
+
+    second.daemon()?.kill()?;
+    let mut second = second.with_env("HEADWATER_STORE_COPIES", "[]");
+    second.start_daemon().await?;
+    until("the alert", || async {
+        Ok(ends(&second, "alerts list", 0, "copy_ended").await.ok())
+    })
+    .await
 }

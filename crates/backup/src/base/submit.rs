@@ -28,7 +28,7 @@ pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Re
 }
 
 /// Requests a check of a whole replica set.
-pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, asked_ms: i64) -> Result<(), Refusal> {
+pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, asked_ms: i64) -> Result<u64, Refusal> {
     let command = Command::AskCheck {
         set: set.clone(),
         token: ctx.host.entropy.number(),
@@ -36,7 +36,10 @@ pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, a
         snapshot: None,
         asked_ms,
     };
-    submit(&ctx.control, command).await.map(drop)
+    match submit(&ctx.control, command).await? {
+        Response::CheckAsked { number } => Ok(number),
+        _ => Err(Refusal::new(RefusalKind::Internal, "the check was not given a number")),
+    }
 }
 
 /// Requests a check of every replica set, after the store may have lost objects.

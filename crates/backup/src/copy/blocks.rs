@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use headwater_cluster::ImageRef;
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
+use headwater_cluster::integrity::Counts;
 use headwater_head::live_blocks::{LiveBlockMarker, visit};
 use headwater_head::{HeadError, Image};
 use headwater_model::{BlockId, Incarnation, limits};
 use headwater_store::blocks::Blocks;
-use headwater_store::objects::StoreError;
+use headwater_store::objects::{ObjectMeta, StoreError, unless_immutable};
 use headwater_store::pack::PackStore;
 use headwater_store::pack::groom::{self, Thresholds};
 use headwater_store::repository::Repository;
@@ -53,7 +54,37 @@ pub struct Maintained {
     /// Packs whose live blocks are durable elsewhere. They may be deleted once a catalog has condemned them.
     pub condemned: Vec<String>,
     /// What stays damaged.
-    pub damage: Option<String>,
+    pub damage: Vec<String>,
+    /// What was damaged, and is healed.
+    pub healed: Vec<String>,
+    /// What was read.
+    pub counts: Counts,
+}
+
+/// The share of the stored objects that a scrub reads.
+#[derive(Clone)]
+pub struct Share {
+    turns: BTreeSet<u64>,
+    cycle_days: u64,
+}
+
+impl Share {
+    /// The objects whose turn is on one of these days, in a cycle of `cycle_days`.
+    pub fn of_days(days: Range<u64>, cycle_days: u64) -> Share {
+        let turns = days.take(cycle_days as usize).map(|day| day % cycle_days).collect();
+        Share { turns, cycle_days }
+    }
+
+    /// Everything.
+    pub fn all() -> Share {
+        Share::of_days(0..1, 1)
+    }
+
+    /// Whether it includes the object of this name.
+    pub fn has(&self, name: &str) -> bool {
+        let turn = name.bytes().map(u64::from).sum::<u64>().checked_rem(self.cycle_days);
+        turn.is_some_and(|turn| self.turns.contains(&turn))
+    }
 }
 
 impl Pair {
@@ -84,24 +115,18 @@ impl Pair {
             .await?)
     }
 
-    /// Reads the packs whose turn is on one of these days, in a cycle of `cycle_days`. Returns the damaged ones, whose blocks
-    /// are then in other packs as far as either store has them.
-    pub async fn scrub(&self, days: Range<u64>, cycle_days: u64) -> Result<Vec<String>, StoreError> {
+    /// Reads a share of the packs. Returns the damaged ones, whose blocks are then in other packs as far as either store has them.
+    pub async fn scrub(&self, share: &Share, done: &mut Maintained) -> Result<Vec<String>, StoreError> {
         let (store, mut damaged) = (self.copy.blocks(), Vec::new());
-        let turns: BTreeSet<u64> = days.take(cycle_days as usize).map(|day| day % cycle_days).collect();
         let unreadable = store.damaged_packs();
-        for pack in store
-            .packs()
-            .await?
-            .into_iter()
-            .filter(|pack| !unreadable.contains(&pack.key))
-        {
-            let turn = pack.key.bytes().map(u64::from).sum::<u64>().checked_rem(cycle_days);
-            if !turn.is_some_and(|turn| turns.contains(&turn))
-                || store
-                    .verify_pack(&pack.key)
-                    .await?
-                    .is_none_or(|verdict| verdict.is_sound())
+        let is_due = |pack: &ObjectMeta| share.has(&pack.key) && !unreadable.contains(&pack.key);
+        for pack in store.packs().await?.into_iter().filter(is_due) {
+            done.counts.objects += 1;
+            done.counts.bytes += pack.size;
+            if store
+                .verify_pack(&pack.key)
+                .await?
+                .is_none_or(|verdict| verdict.is_sound())
             {
                 continue;
             }
@@ -112,6 +137,7 @@ impl Pair {
             let lost = Vec::from_iter(store.repair(&store.plan_repair(&pack.key).await?).await?);
             store.give_up(&store.take_from(self.first.blocks(), &lost).await?);
             if store.repair(&store.plan_repair(&pack.key).await?).await?.is_empty() {
+                done.healed.push(format!("blocks of {}", pack.key));
                 damaged.push(pack.key);
             }
         }
@@ -126,23 +152,30 @@ impl Pair {
 
     /// Completes the images of the published catalog from the first store, deletes all others, and empties the packs that are
     /// mostly dead. While an image stays damaged, no block is known to be dead.
-    pub async fn groom(&self, images: &[ImageRef], thresholds: Thresholds) -> Result<Maintained, HeadError> {
-        let (store, mut done) = (self.copy.blocks(), Maintained::default());
+    pub async fn groom(
+        &self,
+        images: &[ImageRef],
+        thresholds: Thresholds,
+        done: &mut Maintained,
+    ) -> Result<(), HeadError> {
+        let store = self.copy.blocks();
         let Some(mut scan) = store.begin_live_scan() else {
-            return Ok(done);
+            return Ok(());
         };
+        done.counts.images = images.len() as u64;
         for image in images {
             let marked = match self.mark(image, &mut scan).await {
                 Err(error) if is_damage(&error) => self
                     .transfer(image)
                     .await
+                    .map(|()| done.healed.push(format!("a part of its snapshot at {}", image.at.ts)))
                     .map_err(|other| if is_damage(&other) { error } else { other }),
                 marked => marked,
             };
             match marked {
-                Err(error) if is_damage(&error) => {
-                    done.damage = Some(format!("its snapshot at {} is damaged: {error}", image.at.ts))
-                }
+                Err(error) if is_damage(&error) => done
+                    .damage
+                    .push(format!("its snapshot at {} is damaged: {error}", image.at.ts)),
                 marked => marked?,
             }
         }
@@ -154,11 +187,13 @@ impl Pair {
                 .iter()
                 .filter(|name| !of_first.contains(name) && images.iter().all(|image| image.name != **name))
             {
-                stored.delete(name).await?;
+                if unless_immutable(stored.delete(name).await)?.is_none() {
+                    break;
+                }
             }
         }
-        if done.damage.is_some() {
-            return Ok(done);
+        if !done.damage.is_empty() {
+            return Ok(());
         }
         done.condemned = store.damaged_packs();
         let plan = groom::plan(&scan.weigh().await?, thresholds);
@@ -170,6 +205,6 @@ impl Pair {
             }
             done.condemned.extend(batch.into_iter().map(|pack| pack.key));
         }
-        Ok(done)
+        Ok(())
     }
 }

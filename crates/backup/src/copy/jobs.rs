@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use headwater_cluster::State;
+use headwater_cluster::copies::Reach;
 use headwater_head::HeadError;
 use headwater_model::{Epoch, ReplicaSetId};
+use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
-use headwater_store::oplog_store::Walked;
 use headwater_store::pack::PackSettings;
-use headwater_store::repository::Repository;
+use headwater_store::repository::{self, Repository};
 
-use super::blocks::{Maintained, Pair, is_damage};
+use super::blocks::{Maintained, Pair, Share, is_damage};
+use super::checks::AskedCheck;
 use super::contents::{Contents, Group};
 use super::oplog::{self, Oplogs};
 use crate::base::context::NodeContext;
@@ -59,10 +61,10 @@ impl Job {
             .get(set)
             .map(|grooming| grooming.condemned.clone())
             .unwrap_or_default();
+        let fence = Fence::claim(objects.clone(), &repository::prefix(set), self.epoch).await?;
         Ok(Pair {
             first: unfenced(ctx, &ctx.objects, state, set).await?,
-            copy: Repository::open_without(objects, &ctx.host, set, self.epoch, &condemned, PackSettings::default())
-                .await?,
+            copy: Repository::open_fenced(objects, &ctx.host, set, fence, &condemned, PackSettings::default()).await?,
         })
     }
 
@@ -86,32 +88,41 @@ impl Job {
         Ok(group)
     }
 
-    /// Trims, scrubs and grooms a replica set. The scrub reads the shares of the days since `last_ms`.
-    pub async fn maintain(self, set: ReplicaSetId, last_ms: Option<i64>) -> Result<Maintained, String> {
+    /// Trims, scrubs and grooms a replica set. The scrub reads the shares of the days since its last maintenance, or what a check
+    /// asks for. Known damage is looked for in all of the oplog, so that it stays known.
+    pub async fn maintain(
+        self,
+        set: ReplicaSetId,
+        reach: Reach,
+        check: Option<AskedCheck>,
+    ) -> Result<Maintained, String> {
         let (tuning, state, now_ms) = (&self.ctx.tuning, &self.published.state, self.ctx.now_ms());
         let day_after = |at_ms: i64| (at_ms / DAY_MS + 1) as u64;
-        let days = day_after(last_ms.unwrap_or(now_ms))..day_after(now_ms);
+        let days = day_after(reach.maintained_ms.unwrap_or(now_ms))..day_after(now_ms);
+        let share = match check.as_ref().is_some_and(|check| check.full) {
+            true => Share::all(),
+            false => Share::of_days(days, tuning.scrub_schedule.cycle_days),
+        };
         let images: Vec<_> = self.published.images(&set).cloned().collect();
         let work = async {
-            let pair = self.open(&set).await?;
+            let (pair, mut done) = (self.open(&set).await?, Maintained::default());
             oplog::trim(&pair.copy, state, now_ms).await?;
-            let damaged = pair.scrub(days, tuning.scrub_schedule.cycle_days).await?;
-            let mut done = pair.groom(&images, tuning.groom.thresholds).await?;
+            let damaged = pair.scrub(&share, &mut done).await?;
+            pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
             done.condemned.extend(damaged);
             let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
-            for oplog in Oplogs::open(&pair.copy, state, newest)
-                .await?
-                .open
-                .values()
-                .filter(|oplog| oplog.range().is_some())
-            {
-                if let Some(Walked::Broken { key, detail, .. }) = oplog.check_structure().await?.1.pop() {
-                    done.damage = Some(format!("its oplog is damaged: {key}: {detail}"));
-                }
-            }
+            let share = reach.damage.map_or(share, |_| Share::all());
+            let oplogs = Oplogs::open(&pair.copy, state, newest).await?;
+            oplogs.scrub(&pair.first, &share, &mut done).await?;
             Ok::<_, HeadError>(done)
         };
-        work.await
-            .map_err(|error| format!("it cannot be scrubbed and groomed: {error}"))
+        let done = work
+            .await
+            .map_err(|error| format!("it cannot be scrubbed and groomed: {error}"));
+        if let Some(check) = check {
+            // A check that stays open runs again.
+            check.end(&self.ctx, done.as_ref().map_err(String::as_str)).await.ok();
+        }
+        done
     }
 }

@@ -8,6 +8,7 @@
 
 mod blocks;
 mod catalog;
+mod checks;
 mod claim;
 mod contents;
 mod jobs;
@@ -97,6 +98,11 @@ impl CopyWork {
             let answer = ctx.control.submit(command).await;
             answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }
+        let lacks = |name: &str| ctx.tuning.copies.iter().all(|copy| copy.name != name);
+        checks::fail(ctx, |name| {
+            lacks(name).then(|| "the leader's settings lack this copy".to_owned())
+        })
+        .await?;
         let is_own = |name: &String| self.target.as_ref().is_some_and(|target| target.name == *name);
         Ok(!copies::unknown_to(&ctx.control.state(), &own).any(is_own))
     }
@@ -136,6 +142,7 @@ impl CopyWork {
             (self.writer, self.job) = (None, MaybeDone::Gone);
         }
         let (copy, why) = (target.name.clone(), error.map(|error| error.to_string()));
+        checks::fail(&self.ctx, |name| why.clone().filter(|_| name == copy)).await?;
         let known = self
             .ctx
             .control

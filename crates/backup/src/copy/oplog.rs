@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use headwater_cluster::{ImageRef, State, retention};
 use headwater_model::{Incarnation, Optime, limits};
 use headwater_oplog::touched;
-use headwater_store::objects::StoreError;
-use headwater_store::oplog_store::{MergeSettings, OplogStore};
+use headwater_store::objects::{StoreError, unless_immutable};
+use headwater_store::oplog_store::{MergeSettings, OplogStore, OtherOplogs, Walked};
 use headwater_store::repository::Repository;
 
+use super::blocks::{Maintained, Share};
 use crate::base::oplog_gaps::gaps;
 
 /// The result of a transfer.
@@ -134,6 +136,55 @@ impl Oplogs {
         }
         Ok(self.damage.clone().map_or(transfer, Transfer::Interrupted))
     }
+
+    /// Checks the structure of each, reads a share of their segments, and heals the damaged ones from the first store.
+    pub async fn scrub(self, first: &Repository, share: &Share, done: &mut Maintained) -> Result<(), StoreError> {
+        done.damage.extend(self.damage);
+        for (incarnation, oplog) in self.open.into_iter().filter(|(_, oplog)| oplog.range().is_some()) {
+            let oplog = Arc::new(oplog.with_others(Arc::new(FirstOplog(first.clone(), incarnation))));
+            let mut faults = oplog.check_structure().await?.1;
+            let segments = oplog.segments().into_iter();
+            for (previous, last) in segments.filter(|(_, last)| share.has(&last.ts.to_string())) {
+                let mut walk = oplog.walk(Some(previous))?;
+                done.counts.objects += 1;
+                while walk.position() < last {
+                    match walk.next().await? {
+                        Some(Walked::Sound { entries, bytes, .. }) => {
+                            done.counts.entries += entries;
+                            done.counts.bytes += bytes;
+                        }
+                        broken => {
+                            faults.extend(broken);
+                            break;
+                        }
+                    }
+                }
+            }
+            let mut seen = BTreeSet::new();
+            for fault in faults {
+                if let Walked::Broken { key, after, detail, .. } = fault
+                    && seen.insert(key.clone())
+                {
+                    tracing::warn!(key, detail, "the oplog of a copy is damaged");
+                    match oplog.heal(after, touched::keys).await? {
+                        Some(_) => done.healed.push(key),
+                        None => done.damage.push(format!("its oplog is damaged: {key}: {detail}")),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The oplog of an incarnation in the first store.
+struct FirstOplog(Repository, Incarnation);
+
+#[async_trait]
+impl OtherOplogs for FirstOplog {
+    async fn open(&self) -> Vec<Arc<OplogStore>> {
+        Vec::from_iter(self.0.oplog(self.1).await.map(Arc::new))
+    }
 }
 
 /// Deletes the oplog that a published catalog has given up. A reader learns of gaps from the oplog itself.
@@ -146,7 +197,7 @@ pub async fn trim(copy: &Repository, published: &State, now_ms: i64) -> Result<(
         .map(Incarnation)
         .filter(|ended| retention::is_expired(published, set, *ended))
     {
-        copy.oplog_without_scan(ended).remove_all().await?;
+        unless_immutable(copy.oplog_without_scan(ended).remove_all().await)?;
     }
     let oplog = match copy.oplog(present).await {
         Err(StoreError::Damaged { .. }) => return Ok(()),

@@ -1,6 +1,7 @@
 //! Brings one copy up to date, in rounds: oplog, finished snapshots, expiry, the catalog, and then deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -9,11 +10,13 @@ use futures::stream::{self, StreamExt};
 use headwater_cluster::copies::{CopyCommand, Reach};
 use headwater_cluster::{Command, Level};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
+use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::{StoreError, tidied};
 use headwater_store::sealed::record;
 use tokio::time::Instant;
 
 use super::catalog::CopyCatalog;
+use super::checks::{self, AskedCheck};
 use super::claim::claim;
 use super::contents::{Contents, Group};
 use super::jobs::{DAY_MS, Done, Job, unfenced};
@@ -21,6 +24,7 @@ use super::oplog::{Oplogs, Transfer};
 use super::{failing, record_all};
 use crate::base::context::NodeContext;
 use crate::base::copies::CopyTarget;
+use crate::base::encryption::Location;
 use crate::node::trash::Eraser;
 
 /// The pause before a failed job is repeated. Each attempt reads the indexes of all packs.
@@ -89,6 +93,10 @@ pub struct Writer {
     arrived: Vec<Group>,
     /// The wrapped keys that this leader has stored.
     keys: BTreeMap<DeploymentName, WrappedKey>,
+    /// What the requests to the copy have shown.
+    health: Arc<StoreHealth>,
+    /// When something is deleted next. Deletions rest after the copy has rejected one.
+    next_deletion: Instant,
 }
 
 /// Takes an epoch that nobody has had. Only the leader gets one.
@@ -108,7 +116,11 @@ async fn take_epoch(ctx: &NodeContext) -> Result<Epoch, StoreError> {
 impl Writer {
     /// Claims the copy, and takes it over from former leaders.
     pub async fn open(ctx: &NodeContext, target: &CopyTarget) -> Result<Writer, StoreError> {
-        let (state, objects) = (ctx.control.state(), target.objects(&ctx.host).await?);
+        let (state, health) = (ctx.control.state(), Arc::<StoreHealth>::default());
+        let objects = Arc::new(Monitored {
+            objects: target.objects(&ctx.host).await?,
+            health: health.clone(),
+        });
         let known = state
             .copies
             .get(&target.name)
@@ -131,6 +143,8 @@ impl Writer {
             sets: known.iter().map(progress).collect(),
             arrived: Vec::new(),
             keys: BTreeMap::new(),
+            health,
+            next_deletion: Instant::now(),
         })
     }
 
@@ -184,7 +198,13 @@ impl Writer {
         self.end_removed(&first);
         self.catalog.publish(&self.ctx, &first).await?;
         self.report(&first).await?;
-        tidied("what a copy no longer needs", self.delete().await);
+        if self.next_deletion <= Instant::now() {
+            let deleted = self.delete().await;
+            if matches!(deleted, Err(StoreError::Immutable { .. })) {
+                self.next_deletion = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
+            }
+            tidied("what a copy no longer needs", deleted);
+        }
         match is_free {
             true => self.next_job(&first).await,
             false => Ok(None),
@@ -318,6 +338,7 @@ impl Writer {
         reach.oplog = tips.pop_last();
         if self.ctx.control.state().level >= Level::FOURTH {
             reach.restorable_from = contents.images(set).map(|image| image.at.ts).min();
+            reach.rejection = self.health.rejection();
             reach.lacking = contents.lacking(first, set, began_ms);
         }
         // With an oplog that ends earlier than the next snapshot, or is of an earlier incarnation, that snapshot is missed.
@@ -389,12 +410,18 @@ impl Writer {
     /// Deletes some of the packs and deployments that the published catalog has given up.
     async fn delete(&mut self) -> Result<(), StoreError> {
         let (objects, state) = (self.catalog.objects.as_ref(), &mut self.catalog.contents.state);
-        let grooms = state.grooms.clone();
+        let (grooms, mut outcome) = (state.grooms.clone(), Ok(()));
         let condemned = grooms
             .iter()
             .flat_map(|(set, grooming)| grooming.condemned.iter().map(move |pack| (set, pack)));
         for (set, pack) in condemned.take(limits::COPY_DELETIONS_PER_TURN) {
-            objects.delete(pack).await?;
+            match objects.delete(pack).await {
+                Err(error @ StoreError::Immutable { .. }) => {
+                    outcome = Err(error);
+                    continue;
+                }
+                deleted => deleted?,
+            }
             state.grooms.get_or_default(set).condemned.remove(pack);
             tracing::trace!(target: "mark", "copy: a pack was groomed");
         }
@@ -406,7 +433,27 @@ impl Writer {
             erasing.remove();
             tracing::trace!(target: "mark", "copy: a deployment was erased");
         }
-        Ok(())
+        outcome
+    }
+
+    /// The next check of each replica set, by its id in the copy. One for which the copy has nothing fails.
+    async fn asked_checks(&self) -> Result<BTreeMap<ReplicaSetId, AskedCheck>, StoreError> {
+        let (state, mut next) = (self.ctx.control.state(), BTreeMap::new());
+        for check in checks::asked(&state).filter(|check| check.copy == self.target.name) {
+            let id = Location::of(&state, &check.set)?.id;
+            match self.sets.get(&id) {
+                Some(progress) if progress.reach.snapshots == 0 => {
+                    check.end(&self.ctx, Err("the copy has no snapshot of it yet")).await?;
+                }
+                Some(Progress {
+                    oplog_fault: Some(why), ..
+                }) if !self.catalog.contents.state.replica_sets.contains_key(&id) => {
+                    check.end(&self.ctx, Err(why)).await?;
+                }
+                _ => _ = next.entry(id).or_insert(check),
+            }
+        }
+        Ok(next)
     }
 
     /// The job of the replica set that has waited longest. A set is groomed only when it has no snapshot to copy, or has failed
@@ -414,6 +461,7 @@ impl Writer {
     async fn next_job(&self, first: &Contents) -> Result<Option<Running>, StoreError> {
         let (contents, now_ms) = (&self.catalog.contents, self.ctx.now_ms());
         let is_known = |set: &ReplicaSetId| contents.state.replica_sets.contains_key(set);
+        let mut checks = self.asked_checks().await?;
         let mut waiting: Vec<_> = self.sets.iter().filter(|(set, _)| is_known(set)).collect();
         waiting.sort_by_key(|(_, progress)| &progress.last_job);
         for (set, progress) in waiting {
@@ -437,10 +485,12 @@ impl Writer {
             };
             let is_groomed =
                 progress.reach.snapshots == 0 || last_ms.is_some_and(|last_ms| (now_ms - last_ms).abs() < rest_ms);
-            let next = wanted
-                .next()
-                .filter(|group| (is_groomed || !progress.copy_failed) && !contents.would_overtake(first, group));
-            if next.is_none() && is_groomed {
+            let next = wanted.next().filter(|group| {
+                (is_groomed && !checks.contains_key(set) || !progress.copy_failed)
+                    && !contents.would_overtake(first, group)
+            });
+            let check = checks.remove(set);
+            if next.is_none() && is_groomed && check.is_none() {
                 continue;
             }
             let job = Job {
@@ -451,7 +501,10 @@ impl Writer {
             };
             let work = match next {
                 Some(group) => job.copy(group, wanted.collect()).map(Done::Copied).boxed_local(),
-                None => job.maintain(set.clone(), last_ms).map(Done::Maintained).boxed_local(),
+                None => job
+                    .maintain(set.clone(), progress.reach.clone(), check)
+                    .map(Done::Maintained)
+                    .boxed_local(),
             };
             let set = set.clone();
             return Ok(Some(work.map(|done| (set, done)).boxed_local()));
@@ -482,7 +535,7 @@ impl Writer {
                     progress.reach.maintained_ms,
                     progress.reach.damage,
                     progress.has_changed,
-                ) = (Some(now_ms), done.damage, false);
+                ) = (Some(now_ms), done.damage.into_iter().next_back(), false);
                 self.catalog
                     .contents
                     .state

@@ -37,7 +37,7 @@ fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
     match trouble {
         StoreTrouble::Full => (
             BackupState::StoreFull,
-            format!("the store is full: free or add space. {GOES_ON}"),
+            format!("the store is full: free or add space, or raise its quota. {GOES_ON}"),
         ),
         StoreTrouble::Silent(None) => (
             unreachable,

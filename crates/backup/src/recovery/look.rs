@@ -286,11 +286,12 @@ pub async fn detect_running_cluster(
     patience: Duration,
 ) -> Result<Option<String>, StoreError> {
     let end = Instant::now() + patience;
-    let before = volatile_objects(objects, found).await?;
-    let watch = async {
+    let before = &volatile_objects(objects, found).await?;
+    let watch = |delay: Duration| async move {
+        let end = end + if patience.is_zero() { patience } else { delay };
         while Instant::now() < end {
             tokio::time::sleep(POLL_INTERVAL.min(end - Instant::now())).await;
-            if let Some(new) = volatile_objects(objects, found).await?.difference(&before).next() {
+            if let Some(new) = volatile_objects(objects, found).await?.difference(before).next() {
                 return Ok(Some(new.clone()));
             }
         }

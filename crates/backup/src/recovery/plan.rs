@@ -82,6 +82,9 @@ pub struct SetReport {
     pub oplog: Option<(String, String)>,
     /// Its snapshots.
     pub snapshots: Vec<SnapshotReport>,
+    /// Whether it is a shard that has left its cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
 }
 
 /// A recovered snapshot.
@@ -358,6 +361,11 @@ impl ParsedCatalog {
                 .and_then(|contents| contents.oplog)
                 .map(|(from, to)| (from.ts.to_string(), to.ts.to_string())),
             snapshots: self.snapshot_reports(set),
+            removed: self
+                .deployments
+                .get(set.deployment())
+                .and_then(|deployment| deployment.sharding.as_ref()?.members.get(set.set()))
+                .is_some_and(|member| member.removed),
         });
         Report {
             deployments: deployments.collect(),

@@ -37,14 +37,14 @@ pub(crate) fn reference(name: String, image: &Image) -> ImageRef {
     }
 }
 
-/// The blockstore of a replica set.
+/// The blockstore of a replica set. It reads a damaged block from a copy.
 pub fn blocks(set: &ReplicaSetContext) -> Arc<dyn Blocks> {
-    set.repository.blocks().clone()
+    set.copies.behind_blocks(set.repository.blocks().clone())
 }
 
-/// Reads the manifest of an image that the control state names.
+/// Reads the manifest of an image that the control state names, from a copy if it is damaged.
 pub async fn manifest(set: &ReplicaSetContext, incarnation: Incarnation, name: &str) -> Result<Bytes, StoreError> {
-    set.repository.images(incarnation).get(name).await
+    set.copies.manifest(&set.repository, incarnation, name).await
 }
 
 #[cfg(test)]

@@ -17,9 +17,14 @@ pub async fn survey(set: &ReplicaSetContext) -> Result<Survey<impl Fn(BlockId) -
     let damaged: BTreeSet<String> = known.flat_map(|known| known.damage.keys().cloned()).collect();
     let store = set.repository.blocks().clone();
     store.load_new_packs().await?;
+    let unknown = if set.copies.exist() {
+        Known::Doubtful
+    } else {
+        Known::Lost
+    };
     Ok(Survey::new(blocks(set), move |id| match store.pack_of(&id) {
         Some(pack) if damaged.contains(&pack) => Known::Doubtful,
-        None if !store.contains(id) => Known::Lost,
+        None if !store.contains(id) => unknown,
         _ => Known::Whole,
     }))
 }

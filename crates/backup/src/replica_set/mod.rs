@@ -14,6 +14,7 @@ pub mod live_status;
 mod looks;
 pub mod lost_blocks;
 pub mod scratch;
+pub mod second_copies;
 pub mod sessions;
 mod source;
 pub mod standing;
@@ -24,13 +25,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::{ImageRef, ReplicaSet, State};
-use headwater_model::{Epoch, Incarnation, ReplicaSetId};
+use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId};
+use headwater_oplog::touched;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::backend::memory::MemoryObjects;
+use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::OplogStore;
 use headwater_store::pack::PackSettings;
-use headwater_store::repository::Repository;
+use headwater_store::repository::{self, Repository};
 use headwater_store::sync_store::SyncStore;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -41,6 +44,7 @@ use crate::base::work::{Gauge, Progress};
 use crate::history;
 use crate::replica_set::live_status::LiveStatus;
 use crate::replica_set::looks::Looks;
+use crate::replica_set::second_copies::SecondCopies;
 use crate::replica_set::sessions::Searches;
 
 /// The stores of one incarnation.
@@ -65,6 +69,8 @@ pub struct ReplicaSetContext {
     pub ctx: NodeContext,
     /// Blocks and images, and access to the stores of every incarnation.
     pub repository: Repository,
+    /// Where readers turn if that is damaged.
+    pub copies: Arc<SecondCopies>,
     /// The live status, in memory only.
     pub live_status: LiveStatus,
     /// The questions about the position of the source.
@@ -104,8 +110,12 @@ impl ReplicaSetContext {
             cache_bytes: ctx.tuning.block_cache_bytes,
             ..PackSettings::default()
         };
-        let repository =
-            Repository::open_without(objects, &ctx.host, &location.id, epoch, &condemned, settings).await?;
+        let prefix = repository::prefix(&location.id);
+        let fence = match state.replica_sets.get(&id).map(|record| record.phase) {
+            Some(Phase::Complete) => Fence::claim_or_defer(objects.clone(), &prefix, epoch).await?,
+            _ => Fence::claim(objects.clone(), &prefix, epoch).await?,
+        };
+        let repository = Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
         let integrity = state.integrity_of(&id);
         for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
             if damage.kind.is_of_blocks() {
@@ -124,6 +134,7 @@ impl ReplicaSetContext {
 
     fn with(ctx: NodeContext, id: ReplicaSetId, repository: Repository, epoch: Option<Epoch>) -> ReplicaSetContext {
         ReplicaSetContext {
+            copies: SecondCopies::new(ctx.clone(), id.clone(), epoch.is_some()),
             id,
             ctx,
             repository,
@@ -212,10 +223,15 @@ impl ReplicaSetContext {
         written.keys().cloned().collect()
     }
 
+    async fn open_oplog(&self, incarnation: Incarnation) -> Result<Arc<OplogStore>, StoreError> {
+        let oplog = self.repository.oplog(incarnation).await?;
+        Ok(self.copies.behind_oplog(oplog, incarnation))
+    }
+
     /// The oplog of an incarnation for a reader, also if its end is damaged.
     pub async fn oplog_to_read(&self, incarnation: Incarnation) -> Result<Arc<OplogStore>, StoreError> {
         match self.stores(incarnation).await {
-            Err(StoreError::Damaged { .. }) => self.repository.oplog(incarnation).await.map(Arc::new),
+            Err(StoreError::Damaged { .. }) => self.open_oplog(incarnation).await,
             stores => Ok(stores?.oplog),
         }
     }
@@ -226,11 +242,18 @@ impl ReplicaSetContext {
         if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
             return Ok(stores.clone());
         }
-        let oplog = self.repository.oplog(incarnation).await?;
+        let oplog = self.open_oplog(incarnation).await?;
+        if let Some((_, tip)) = oplog
+            .range()
+            .filter(|_| self.epoch.is_some() && oplog.broken_end().is_some())
+            && let Some(key) = oplog.heal(tip, touched::keys).await?
+        {
+            tracing::error!("damage, repaired: the store had lost {key}; repaired from a second copy");
+        }
         oplog.require_whole_end()?;
         let opened = Stores {
             incarnation,
-            oplog: Arc::new(oplog),
+            oplog,
             sync: Arc::new(self.repository.sync(incarnation).await?),
         };
         let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);

@@ -1,12 +1,14 @@
 //! Stores the cursor of a restore: in the control state if it is short, otherwise as an object in the backing store.
 //!
 //! The object is durable before the command that refers to it. Each version overwrites the last under one name. After a
-//! crash the object may be newer than the control state, which does no harm: it only says that more is done.
+//! crash the object may be newer than the control state, which does no harm: it only says that more is done. Where the store
+//! forbids replacing it, each version has a name of its own, which the control state records.
 
+use bytes::Bytes;
 use headwater_model::limits;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::Cursor;
-use headwater_store::objects::{StoreError, tidied};
+use headwater_store::objects::{StoreError, tidied, unless_immutable};
 use headwater_store::repository;
 
 use crate::replica_set::ReplicaSetContext;
@@ -28,8 +30,14 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
     if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
         return Ok(text);
     }
-    let put = set.cursors().put(&key(set, restore), text.into()).await;
-    put.map(|()| IN_THE_STORE.to_owned()).map_err(|e| e.to_string())
+    let (key, bytes, mut suffix) = (key(set, restore), Bytes::from(text), String::new());
+    let mut put = set.cursors().put(&key, bytes.clone()).await;
+    if matches!(put, Err(StoreError::Immutable { .. })) {
+        suffix = format!(".{:016x}", set.ctx.host.entropy.number());
+        put = set.cursors().put(&(key + &suffix), bytes).await;
+    }
+    put.map(|()| format!("{IN_THE_STORE}{suffix}"))
+        .map_err(|e| e.to_string())
 }
 
 /// Reads a cursor, given the text in the control state; the empty one if there is none.
@@ -38,13 +46,13 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
         let message = format!("the cursor of restore {restore} cannot be read: {e}; start the restore again");
         Refusal::new(RefusalKind::Internal, message)
     };
-    match kept {
-        "" => Ok(Cursor::default()),
-        IN_THE_STORE => {
-            let stored = set.cursors().get(&key(set, restore)).await?;
+    match kept.strip_prefix(IN_THE_STORE) {
+        Some(suffix) => {
+            let stored = set.cursors().get(&(key(set, restore) + suffix)).await?;
             serde_json::from_slice(&stored).map_err(damaged)
         }
-        text => serde_json::from_str(text).map_err(damaged),
+        None if kept.is_empty() => Ok(Cursor::default()),
+        None => serde_json::from_str(kept).map_err(damaged),
     }
 }
 
@@ -57,7 +65,7 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
             .strip_prefix(&all)
             .and_then(|rest| rest.split('/').next()?.parse().ok());
         if id.is_some_and(|id| !goes_on(id)) {
-            set.cursors().delete(&found.key).await?;
+            unless_immutable(set.cursors().delete(&found.key).await)?;
         }
     }
     Ok(())

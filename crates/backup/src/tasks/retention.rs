@@ -15,7 +15,7 @@ use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, reten
 use headwater_model::{Incarnation, Optime, SnapshotId};
 use headwater_oplog::touched;
 use headwater_protocol::agent::RefusalKind;
-use headwater_store::objects::StoreError;
+use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
 use tokio::time::Instant;
 
@@ -178,8 +178,8 @@ impl RetentionWork {
         if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
             // restored some.
-            let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await?;
-            if removed > 0 {
+            let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await;
+            if unless_immutable(removed)? > Some(0) {
                 tracing::trace!(target: "mark", "oplog: an ended incarnation was removed");
                 tracing::info!(%incarnation, "the oplog of an ended incarnation is removed");
             }

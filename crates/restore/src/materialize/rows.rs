@@ -15,7 +15,7 @@ const CAPPED_BYTES: usize = 64 * limits::MIB;
 
 pub(super) fn backup(e: HeadError) -> SourceFault {
     match e {
-        HeadError::Store(e @ (StoreError::Unavailable { .. } | StoreError::Full(_))) => {
+        HeadError::Store(e @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_))) => {
             SourceFault::Away(e.to_string())
         }
         HeadError::Lost { range, cause } => SourceFault::Lost { range, cause },

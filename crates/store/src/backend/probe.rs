@@ -6,7 +6,7 @@
 use futures::future::join_all;
 use headwater_host::Host;
 
-use crate::objects::{Objects, Put, StoreError};
+use crate::objects::{Objects, Put, StoreError, unless_immutable};
 
 const ROUNDS: usize = 3;
 /// Only a few, because some services allow one write per second and name, and make the other writers retry.
@@ -37,8 +37,10 @@ async fn clean(objects: &dyn Objects, key: &str) {
 
 /// Claims are overwritten, so a later read must not return the old object.
 async fn overwrite(objects: &dyn Objects, key: &str) -> Result<(), StoreError> {
-    for bytes in ["first", "second"] {
-        objects.put(key, bytes.into()).await?;
+    objects.put(key, "first".into()).await?;
+    // A store that rejects the request has broken no promise.
+    if unless_immutable(objects.put(key, "second".into()).await)?.is_none() {
+        return Ok(());
     }
     match objects.get(key).await? == "second" {
         true => Ok(()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_model::limits::REJECTED_DELETION_REST_SECONDS;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,6 +17,9 @@ use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Put, StoreError};
 use answers::{Answers, End, Kind};
 use space::Space;
+
+/// How long a rejection is shown: two rests, so that the next attempt comes before.
+const REJECTION_SHOWN_FOR: Duration = Duration::from_secs(2 * REJECTED_DELETION_REST_SECONDS);
 
 /// What keeps a store from taking backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +38,8 @@ pub struct StoreHealth {
     space: Space,
     answers: Mutex<Answers>,
     failed_sync: OnceLock<(Instant, String)>,
+    /// When the store last rejected a replacement or a deletion, and its reason for the first one.
+    rejected: Mutex<Option<(Instant, String)>>,
 }
 
 impl StoreHealth {
@@ -51,6 +57,20 @@ impl StoreHealth {
         failed.or_else(full).or_else(silent)
     }
 
+    /// A warning with the cause, if the store has lately rejected a replacement or a deletion. It still takes backups.
+    pub fn rejection(&self) -> Option<String> {
+        let rejected = self.rejected.lock();
+        let (_, detail) = rejected.as_ref().filter(|(at, _)| at.elapsed() < REJECTION_SHOWN_FOR)?;
+        Some(format!(
+            "it does not allow replacing or deleting objects ({detail}); backups continue, and space is freed once it does"
+        ))
+    }
+
+    /// Whether writes fail for lack of space.
+    pub fn is_full(&self) -> bool {
+        self.space.full_for().is_some()
+    }
+
     async fn watched<T>(
         &self,
         (key, kind, bytes): (&str, Kind, u64),
@@ -61,18 +81,24 @@ impl StoreHealth {
             number: self.answers.lock().begin(key, kind, bytes),
         };
         let outcome = request.await;
-        self.record_failed_sync(&outcome);
+        self.record_lasting(&outcome);
         let end = match &outcome {
             Err(StoreError::Unavailable { detail, .. }) => End::Failed(detail.clone()),
+            Err(error @ StoreError::Archived(_)) => End::Failed(error.to_string()),
             _ => End::Answered,
         };
         self.answers.lock().end(open.number, end);
         outcome
     }
 
-    fn record_failed_sync<T>(&self, outcome: &Result<T, StoreError>) {
+    fn record_lasting<T>(&self, outcome: &Result<T, StoreError>) {
         if let Err(StoreError::NotDurable { detail, .. }) = outcome {
             self.failed_sync.get_or_init(|| (Instant::now(), detail.clone()));
+        }
+        if let Err(StoreError::Immutable { detail, .. }) = outcome {
+            let mut rejected = self.rejected.lock();
+            let first = rejected.take().filter(|(at, _)| at.elapsed() < REJECTION_SHOWN_FOR);
+            *rejected = Some((Instant::now(), first.map_or_else(|| detail.clone(), |(_, first)| first)));
         }
     }
 }
@@ -154,7 +180,7 @@ impl Objects for Monitored {
     /// A store that rejects deletions still takes backups.
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         let outcome = self.objects.delete(key).await;
-        self.health.record_failed_sync(&outcome);
+        self.health.record_lasting(&outcome);
         outcome
     }
 

@@ -52,11 +52,7 @@ impl OplogStore {
         }
         let mut builder = SegmentBuilder::new(start.clone(), settings.keys_of);
         while let Some(slice) = next {
-            let end = ChainPosition {
-                after: slice.header.last,
-                slice: slice.checksum,
-            };
-            builder.add(slice.frame, &slice.payload, end);
+            builder.add_slice(slice);
             if builder.bytes >= settings.segment_bytes {
                 break;
             }

@@ -171,7 +171,12 @@ impl OplogStore {
         match index.slices.range(..last).next_back() {
             Some((previous, size)) => {
                 let key = keys::slice(&self.folder, *previous);
-                if self.stored_checksum(&key, *size).await? != link {
+                let checksum = match self.stored_checksum(&key, *size).await {
+                    // No part of a damaged slice can be read if it is encrypted.
+                    Err(StoreError::Damaged { .. }) => None,
+                    read => Some(read?),
+                };
+                if checksum != Some(link) {
                     let detail = "it is damaged, or the slice after it is missing";
                     index.broken.push(lost(*previous, last, detail));
                 }

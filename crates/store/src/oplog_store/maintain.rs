@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
 use super::key_index::{self, KeyHash, KeysOf};
 use super::load::Listing;
-use super::{MANIFEST, OplogStore, keys, segment};
+use super::{MANIFEST, OplogSlice, OplogStore, keys, segment};
 use crate::json_record;
-use crate::objects::{Put, StoreError, tidied};
+use crate::objects::{Put, StoreError, put_unless_same, tidied};
 
 /// How often maintenance without work lists a store that bills nothing, to notice a damaged manifest or a lost first slice.
 /// A listing visits up to 1280 slices, so one for each of 1000 idle replica sets costs about 2000 `stat` calls a second.
@@ -85,6 +85,15 @@ impl SegmentBuilder {
         }
         self.bytes += frame.len() as u64;
         self.frames.push((std::mem::replace(&mut self.end, end).after, frame));
+    }
+
+    /// Adds the next slice, as a reader has returned it.
+    pub fn add_slice(&mut self, slice: OplogSlice) {
+        let end = ChainPosition {
+            after: slice.header.last,
+            slice: slice.checksum,
+        };
+        self.add(slice.frame, &slice.payload, end);
     }
 
     /// The segment for the manifest of this number.
@@ -158,7 +167,7 @@ impl OplogStore {
         bytes: Bytes,
     ) -> Result<bool, StoreError> {
         // The key says exactly which slices and version the segment has, so an existing object has the same content.
-        self.objects.put(&self.segment_key(&segment), bytes).await?;
+        put_unless_same(self.objects.as_ref(), &self.segment_key(&segment), bytes).await?;
         manifest.segments.push(segment);
         let won = self.publish(manifest).await?;
         self.clean().await?;
@@ -176,6 +185,9 @@ impl OplogStore {
         let slices = stream::iter(run).map(|previous| async move { (previous, self.open_slice(previous).await) });
         let mut slices = slices.buffered(limits::OPLOG_READS_AT_ONCE);
         while let Some((previous, opened)) = slices.next().await {
+            if matches!(opened, Err(StoreError::Damaged { .. })) {
+                self.note_damage(previous);
+            }
             let opened = opened?;
             if previous != builder.end.after || opened.header.previous_slice != builder.end.slice {
                 return Err(self.broken(builder.end.after, "its successor follows another slice"));

@@ -12,6 +12,7 @@
 mod append;
 mod copy;
 mod freed;
+mod heal;
 pub mod index;
 mod key_index;
 mod keys;
@@ -33,6 +34,7 @@ use tokio::time::Instant;
 use crate::json_record;
 use crate::objects::{Objects, StoreError};
 pub use crate::slice_error::SliceError;
+pub use heal::OtherOplogs;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
 pub(crate) use keys::{second_of_slice, slices_from};
@@ -65,6 +67,8 @@ pub struct OplogStore {
     /// Key and index of the segment that was read last.
     segment: Mutex<Option<(String, Arc<Vec<segment::Part>>)>>,
     unmerged_keys: Mutex<select::UnmergedKeys>,
+    /// See [`OplogStore::with_others`].
+    others: Option<Arc<dyn OtherOplogs>>,
 }
 
 impl OplogStore {
@@ -101,6 +105,7 @@ impl OplogStore {
             found_idle: Mutex::default(),
             segment: Mutex::default(),
             unmerged_keys: Mutex::default(),
+            others: None,
         }
     }
 
@@ -160,6 +165,13 @@ impl OplogStore {
         self.index()
             .as_ref()
             .map(|index| (index.manifest.start.after, index.tip.after))
+    }
+
+    /// The entries of each segment: after the first position, up to the second.
+    pub fn segments(&self) -> Vec<(Optime, Optime)> {
+        let index = self.index();
+        let segments = index.iter().flat_map(|index| &index.manifest.segments);
+        segments.map(|segment| (segment.previous, segment.end.after)).collect()
     }
 
     /// Where the incarnation began. `None` before `begin`.

@@ -11,6 +11,7 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use headwater_model::{Optime, Ts, limits};
 use headwater_protocol::slices::{OplogSliceHeader, documents};
 
+use super::heal::Detour;
 use super::index::{SegmentRef, SliceLocation};
 use super::segment::{self, Part};
 use super::skips::Skips;
@@ -121,6 +122,7 @@ pub struct OplogReader {
     /// The end of the last slice in `ahead`.
     started: Optime,
     skips: Skips,
+    detour: Option<Detour>,
 }
 
 impl OplogStore {
@@ -140,6 +142,7 @@ impl OplogStore {
             requests: AHEAD_REQUESTS.start,
             started: after,
             skips: Skips::default(),
+            detour: None,
         }
     }
 
@@ -173,7 +176,7 @@ impl OplogStore {
             if let Some(end) = self.end_of_gap(reader.position()) {
                 reader = self.read(end);
             }
-            match reader.next().await {
+            match reader.next_stored().await {
                 Ok(None) => {
                     found.broken = self.broken_end();
                     return Ok(found);
@@ -337,6 +340,47 @@ impl OplogReader {
 
     /// The next slice; `None` at the tip as this process knows it.
     pub async fn next(&mut self) -> Result<Option<OplogSlice>, StoreError> {
+        let was_on_detour = self.is_on_detour();
+        let slice = self.next_anywhere().await?;
+        if let Some(slice) = slice.as_ref().filter(|_| self.is_on_detour() && !was_on_detour) {
+            self.store.note_damage(slice.header.previous);
+        }
+        Ok(slice)
+    }
+
+    /// Whether the last slice came from another store.
+    pub(super) fn is_on_detour(&self) -> bool {
+        self.detour.is_some()
+    }
+
+    /// The next slice, from another store if it is damaged here.
+    pub(super) async fn next_anywhere(&mut self) -> Result<Option<OplogSlice>, StoreError> {
+        let continued = match &mut self.detour {
+            Some(detour) => detour.next().await,
+            None => None,
+        };
+        let slice = match continued {
+            Some(slice) => slice,
+            None => {
+                self.detour = None;
+                let error = match self.next_stored().await {
+                    Err(error @ StoreError::Damaged { .. }) => error,
+                    read => return read,
+                };
+                let after = self.skips.continues_after(self.position);
+                let link = self.checksum.as_deref().filter(|_| after == self.position);
+                let (slice, detour) = self.store.detour(after, link).await.ok_or(error)?;
+                self.detour = Some(detour);
+                slice
+            }
+        };
+        (self.position, self.started) = (slice.header.last, slice.header.last);
+        self.checksum = Some(slice.checksum.clone());
+        Ok(Some(slice))
+    }
+
+    /// The next slice of this store.
+    pub(super) async fn next_stored(&mut self) -> Result<Option<OplogSlice>, StoreError> {
         let mut missing = None;
         for _ in 0..ATTEMPTS {
             let error = match self.step().await {

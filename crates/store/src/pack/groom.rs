@@ -16,7 +16,7 @@ use headwater_model::{BlockId, limits};
 pub use super::live_blocks::PackWeight;
 use super::{PackStore, format};
 use crate::blocks::Blocks;
-use crate::objects::StoreError;
+use crate::objects::{StoreError, unless_immutable};
 
 /// When a pack is worth rewriting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,13 +92,17 @@ pub fn plan(weights: &[PackWeight], thresholds: Thresholds) -> GroomPlan {
 }
 
 /// Divides a plan's packs into batches of at most `packs` packs and at most `living_bytes` to copy. A pack with more
-/// than that is a batch of its own.
+/// than that is a batch of its own. Packs with nothing to copy share no batch with others, so they need no free space.
 pub fn batches(plan: &GroomPlan, living_bytes: u64, packs: usize) -> Vec<Vec<PackWeight>> {
     let mut batches: Vec<Vec<PackWeight>> = Vec::new();
     let mut filled = 0;
     for pack in &plan.packs {
         match batches.last_mut() {
-            Some(batch) if filled + pack.living_bytes <= living_bytes && batch.len() < packs => {
+            Some(batch)
+                if filled + pack.living_bytes <= living_bytes
+                    && batch.len() < packs
+                    && (filled > 0 || pack.living_bytes == 0) =>
+            {
                 batch.push(pack.clone());
                 filled += pack.living_bytes;
             }
@@ -140,8 +144,10 @@ impl PackStore {
         Ok((packs.len() as u64, packs.iter().map(|pack| pack.size).sum()))
     }
 
-    /// Deletes packs that were condemned before this store was opened, or whose removal was interrupted.
-    pub async fn remove_condemned(&self, keys: &[String]) -> Result<(), StoreError> {
+    /// Deletes packs that were condemned before this store was opened, or whose removal was interrupted. Returns those that are
+    /// gone: the store may not allow deleting all of them yet.
+    pub async fn remove_condemned(&self, keys: &[String]) -> Result<Vec<String>, StoreError> {
+        let mut gone = Vec::new();
         for key in keys {
             if !key.starts_with(&self.inner.folder) {
                 return Err(StoreError::refused(key, "it is not a pack of this replica set"));
@@ -152,17 +158,17 @@ impl PackStore {
             {
                 return Err(StoreError::refused(key, "it still has live blocks"));
             }
-            self.delete(key).await?;
+            gone.extend(self.delete(key).await?);
         }
-        Ok(())
+        Ok(gone)
     }
 
-    async fn delete(&self, key: &str) -> Result<(), StoreError> {
+    async fn delete(&self, key: &str) -> Result<Option<String>, StoreError> {
         self.inner.check_fence().await?;
         // The pack has no living blocks. Forget it before the delete: even a failed delete may remove it, and no check
         // may then miss it.
         self.inner.state().forget(key);
-        self.inner.objects.delete(key).await
+        Ok(unless_immutable(self.inner.objects.delete(key).await)?.map(|()| key.to_owned()))
     }
 }
 
@@ -238,9 +244,11 @@ impl LiveBlockScan {
                 inner.state().add_again(id, stored);
             }
         }
-        // Flush even if nothing was copied now: an earlier groom that failed may have left blocks of these packs
-        // pending.
-        self.store.flush().await?;
+        // Packs without a living block need no write, so a full store can lose them. A repair that has failed, though, may have
+        // left the blocks of a pack in memory only.
+        if copied > 0 || packs.iter().any(|pack| inner.state().drained.contains(&pack.key)) {
+            self.store.flush().await?;
+        }
         if inner.state().are_empty_now(&numbers(packs)) {
             Ok(copied)
         } else {
@@ -252,16 +260,17 @@ impl LiveBlockScan {
         }
     }
 
-    /// Deletes condemned packs.
-    pub async fn remove(&self, packs: &[PackWeight]) -> Result<(), StoreError> {
+    /// Deletes condemned packs, and returns those that are gone.
+    pub async fn remove(&self, packs: &[PackWeight]) -> Result<Vec<String>, StoreError> {
         if !self.store.inner.state().are_empty_now(&numbers(packs)) {
             let key = packs.first().map_or("", |pack| &pack.key);
             return Err(StoreError::refused(key, "it still has live blocks"));
         }
+        let mut gone = Vec::new();
         for pack in packs {
-            self.store.delete(&pack.key).await?;
+            gone.extend(self.store.delete(&pack.key).await?);
         }
-        Ok(())
+        Ok(gone)
     }
 }
 
@@ -330,8 +339,8 @@ mod tests {
             let batches = batches(&plan, 100, packs);
             batches.iter().map(Vec::len).collect::<Vec<_>>()
         };
-        assert_eq!(sizes(64), [5, 1, 1, 1]);
-        assert_eq!(sizes(2), [2, 2, 1, 1, 1, 1]);
+        assert_eq!(sizes(64), [3, 2, 1, 1, 1]);
+        assert_eq!(sizes(2), [2, 1, 2, 1, 1, 1]);
         assert!(super::batches(&GroomPlan::default(), 100, 1).is_empty());
     }
 }

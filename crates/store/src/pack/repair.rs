@@ -200,6 +200,9 @@ impl PackStore {
 
     fn put_again(&self, id: BlockId, stored: Bytes) {
         let mut state = self.inner.state();
+        if let Some(BlockState::Packed { key, .. }) = state.find(&id) {
+            state.drained.insert(key);
+        }
         state.unlink(&id);
         state.add_again(id, stored);
     }

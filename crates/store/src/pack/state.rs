@@ -53,6 +53,8 @@ pub struct State {
     sizes: Vec<u64>,
     /// The packs with a block that the table locates in another pack, or nowhere.
     superseded: BTreeSet<String>,
+    /// The packs whose blocks a repair has moved into memory, and that may have the only durable copy of them.
+    pub(super) drained: BTreeSet<String>,
     /// Blocks of which no intact copy was found. If one of them is put again, it is stored again.
     pub(super) lost: BTreeSet<BlockId>,
     /// Damaged blocks that reads came across, with their packs.
@@ -212,6 +214,9 @@ impl State {
         self.load_written(key, entries);
         for entry in entries {
             self.pending.remove(&entry.id);
+        }
+        if self.pending.is_empty() {
+            self.drained.clear();
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use headwater_model::BlockId;
 
 use super::format::{self, PackFault};
@@ -13,6 +14,11 @@ use super::{Inner, PackStore, state};
 use crate::block_id::BlockNaming;
 use crate::blocks::Blocks;
 use crate::objects::{ObjectMeta, StoreError};
+
+/// How many packs show whether some are archived: one round of requests.
+const ARCHIVE_SAMPLE: usize = 16;
+/// Amazon archives no smaller objects by default.
+const ARCHIVED_FROM_BYTES: u64 = 128 << 10;
 
 /// The blocks of a store as they are stored.
 pub struct Unsound {
@@ -68,6 +74,40 @@ impl PackStore {
     /// All packs as listed now, sorted by key.
     pub async fn packs(&self) -> Result<Vec<ObjectMeta>, StoreError> {
         self.inner.objects.list(&self.inner.folder).await
+    }
+
+    /// The packs that a lifecycle rule has moved to an archive class. Only a read shows that in every service, so one byte is read
+    /// of a sample, and of all packs if that finds one. Rules take the oldest objects first, and may spare small ones.
+    pub async fn archived_packs(&self) -> Result<Vec<String>, StoreError> {
+        if !self.inner.objects.bills_requests(&self.inner.folder) {
+            return Ok(Vec::new());
+        }
+        let all = self.packs().await?;
+        let oldest_large = all.iter().find(|pack| pack.size >= ARCHIVED_FROM_BYTES);
+        let spread = all.iter().step_by(all.len().div_ceil(ARCHIVE_SAMPLE).max(1));
+        match self
+            .archived_among(spread.chain(oldest_large).cloned().collect())
+            .await?[..]
+        {
+            [] => Ok(Vec::new()),
+            _ => self.archived_among(all).await,
+        }
+    }
+
+    async fn archived_among(&self, packs: Vec<ObjectMeta>) -> Result<Vec<String>, StoreError> {
+        let probe = |pack: ObjectMeta| async move {
+            match self.inner.objects.get_range(&pack.key, 0..1).await {
+                Err(StoreError::Archived(_)) => Ok(Some(pack.key)),
+                Ok(_) | Err(StoreError::NotFound(_) | StoreError::Damaged { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let found: Vec<_> = stream::iter(packs)
+            .map(probe)
+            .buffered(ARCHIVE_SAMPLE)
+            .try_collect()
+            .await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     /// Reads a whole pack and verifies every byte of it; `None` if it does not exist any more.

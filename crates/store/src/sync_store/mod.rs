@@ -320,9 +320,9 @@ impl SyncStore {
             fence.check().await?;
         }
         let marker = self.key("removed");
-        self.objects
-            .put(&marker, json_record::seal(REMOVED, &self.incarnation)?)
-            .await?;
+        // Unlike a replacement, this needs neither free space nor the right to delete if the marker is there.
+        let record = json_record::seal(REMOVED, &self.incarnation)?;
+        self.objects.put_new(&marker, record).await?;
         *self.state() = State {
             removed: true,
             ..State::default()

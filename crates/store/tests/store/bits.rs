@@ -9,11 +9,12 @@ use headwater_host::Host;
 use headwater_model::{BlockId, Epoch};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
+use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogSlice, Walked};
 use headwater_store::pack::PackSettings;
 use headwater_store::pack::groom::{self, Thresholds};
-use headwater_store::repository::Repository;
+use headwater_store::repository::{self, Repository};
 
 /// What a repository returns to readers.
 #[derive(Debug, Default, PartialEq)]
@@ -391,16 +392,12 @@ async fn a_new_owner_does_not_trust_a_repaired_pack_that_a_former_one_may_still_
     assert!(former.blocks().repair(&plan).await.unwrap().is_empty());
     let (store, host) = (Arc::new(objects.clone()), Host::real().unwrap());
     let condemned = BTreeSet::from([pack.clone()]);
-    let next = Repository::open_without(
-        store,
-        &host,
-        &replica_set(),
-        Epoch(3),
-        &condemned,
-        PackSettings::default(),
-    )
-    .await
-    .unwrap();
+    let fence = Fence::claim(store.clone(), &repository::prefix(&replica_set()), Epoch(3))
+        .await
+        .unwrap();
+    let next = Repository::open_fenced(store, &host, &replica_set(), fence, &condemned, PackSettings::default())
+        .await
+        .unwrap();
     let live_bytes = next.blocks().begin_live_scan().unwrap();
     for id in wanted.blocks.keys() {
         live_bytes.mark(*id).unwrap();

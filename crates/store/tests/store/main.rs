@@ -8,6 +8,7 @@ mod conformance;
 mod fence;
 mod fixture;
 mod groom;
+mod healing;
 mod oplog;
 mod packs;
 mod requests;

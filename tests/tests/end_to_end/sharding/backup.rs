@@ -78,6 +78,8 @@ async fn config_servers_lead_to_every_shard_also_to_one_that_comes_later_or_leav
         Ok(role_of(&members, "shop/sh2").contains("no longer").then_some(()))
     })
     .await?;
+    let verified = headwater.json(&["verify", "restore", "shop", "--no-wait"]).await?;
+    ensure!(!verified.to_string().contains("shop/sh2"), "{verified}");
 
     // A single shard can be backed up like any replica set, with a warning.
     headwater

@@ -4,4 +4,5 @@ mod backends;
 mod conformance;
 mod directories;
 mod health;
+mod restricted;
 mod rights;

@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_cluster::integrity::{Damage, DamageKind};
+use headwater_cluster::integrity::{CheckKind, CheckProgress, Damage, DamageKind};
 use headwater_cluster::{Command, Level, Restore, RestoreState, checkpoints};
 use headwater_head::loss::{ImageLoss, Known, Survey};
 use headwater_head::{Image, LostRange};
@@ -29,10 +29,10 @@ use headwater_model::{BlockId, Phase, SnapshotId, limits};
 use headwater_store::blocks::Blocks;
 
 use super::finding::Finding;
-use super::from_copies::heal_blocks;
+use super::from_copies::{heal_blocks, heal_oplog, healed_text};
 use super::living::living_images;
 use crate::base::encryption::key_of;
-use crate::base::submit::submit;
+use crate::base::submit::{ask_check, submit};
 use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::manifest;
@@ -286,7 +286,10 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
 
 /// Handles damaged blocks that readers found in daily work like those that a check finds.
 pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Result<(), Fault> {
-    let store = set.repository.blocks();
+    let (store, mut repaired) = (set.repository.blocks(), Vec::new());
+    for (incarnation, after) in set.copies.take_oplog_damage() {
+        repaired.extend(heal_oplog(set, incarnation, after).await?.map(|key| healed_text(&key)));
+    }
     for (id, pack) in store.take_read_errors() {
         // The block was repaired since.
         if !store.blocks_in(&pack).contains(&id) {
@@ -305,7 +308,37 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
                 &format!("block {id} does not match its id (detected during a read)"),
             )
         };
-        repair_or_record(set, finding, true).await?;
+        let recorded = repair_or_record(set, finding, true).await?;
+        repaired.extend(recorded.repaired.then_some(recorded.text));
     }
+    count_repairs(set, repaired).await
+}
+
+/// Begins a check of the structure with these repairs as its first findings: a disk that has failed once may have lost more, and
+/// users see the repairs among the checks.
+async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>) -> Result<(), Fault> {
+    if findings.is_empty() {
+        return Ok(());
+    }
+    // The queue of checks may be full; the log has the repairs too.
+    let Ok(number) = ask_check(&set.ctx, &set.id, CheckKind::Structure, set.ctx.now_ms()).await else {
+        return Ok(());
+    };
+    let standing = Box::new(CheckProgress {
+        repaired: findings.len() as u64,
+        findings,
+        ..CheckProgress::default()
+    });
+    let (id, epoch) = (set.id.clone(), set.record()?.1.epoch);
+    submit(
+        &set.ctx.control,
+        Command::UpdateCheck {
+            set: id,
+            epoch,
+            number,
+            standing,
+        },
+    )
+    .await?;
     Ok(())
 }

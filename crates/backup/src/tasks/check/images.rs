@@ -13,11 +13,10 @@ use headwater_store::objects::StoreError;
 
 use super::damage::repair_or_record;
 use super::finding::{Finding, LOST_PACK};
-use super::from_copies::{heal_blocks, heal_manifest};
+use super::from_copies::{heal_blocks, heal_manifest, healed_text};
 use super::living::{ImageUser, living_images};
 use super::run::Run;
 use crate::base::work::Fault;
-use crate::replica_set::blocks::manifest;
 
 /// How many recovery images are checked if each is replaced while it is read.
 const RECOVERY_IMAGES_MOST: u32 = 3;
@@ -42,11 +41,10 @@ impl Run {
         Ok(())
     }
 
-    fn healed(&mut self, what: &str) {
-        let text = format!("the store had lost {what}; repaired from a second copy");
-        tracing::error!("damage, repaired: {text}");
+    /// Counts something that a copy has healed.
+    pub fn healed(&mut self, what: &str) {
         self.standing.repaired += 1;
-        self.standing.findings.push(text);
+        self.standing.findings.push(healed_text(what));
     }
 
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
@@ -151,7 +149,7 @@ impl Run {
 
     /// Reads the manifest of an image, and compares it with the control state.
     async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, Fault> {
-        let mut read = manifest(&self.set, name.0, &name.1).await;
+        let mut read = self.set.repository.images(name.0).get(&name.1).await;
         if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
             && living_images(&*self.set.state()?, &self.set.id).contains_key(name)
             && let Some(manifest) = heal_manifest(&self.set, name.0, &name.1).await?

@@ -8,6 +8,7 @@
 //! Slices of oplog that are not merged yet are checked by name only in a check of the structure, and by content in a
 //! check of the data.
 
+mod archive;
 mod damage;
 mod finding;
 mod from_copies;
@@ -202,7 +203,10 @@ impl CheckWork {
 
 /// The check to carry out next. Those that users asked for come before the daily scrub.
 fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
-    let running = checks.iter().filter(|(_, check)| check.is_running());
+    // The leader checks the copies.
+    let running = checks
+        .iter()
+        .filter(|(_, check)| check.is_running() && check.kind.copy().is_none());
     running
         .min_by_key(|(number, check)| (check.kind == CheckKind::Scrub, **number))
         .map(|(number, check)| (*number, check))

@@ -12,6 +12,7 @@ use headwater_store::oplog_store::Walked;
 use tokio::time::Instant;
 
 use super::finding::Finding;
+use super::from_copies::heal_oplog;
 use super::run::Run;
 use crate::base::work::Fault;
 
@@ -132,7 +133,15 @@ impl Run {
             if store.range().is_none() {
                 continue;
             }
-            match store.check_structure().await {
+            let mut structure = store.check_structure().await;
+            let mut has_healed = false;
+            for fault in structure.iter().flat_map(|(_, faults)| faults) {
+                has_healed |= self.heals(incarnation, fault).await?;
+            }
+            if has_healed {
+                structure = store.check_structure().await;
+            }
+            match structure {
                 Ok((objects, faults)) => {
                     self.standing.counts.objects_total += objects;
                     for fault in faults {
@@ -186,7 +195,13 @@ impl Run {
                     self.sound(key).await?;
                 }
             }
-            self.walked(incarnation, walked).await?;
+            if self.heals(incarnation, &walked).await? {
+                // A slice that was missing has its place in the index now.
+                store.refresh().await?;
+                walk = store.walk(Some(walk.position()))?;
+            } else {
+                self.walked(incarnation, walked).await?;
+            }
             self.cursor.oplog.insert(incarnation.0, walk.position());
             if let Some(cycle) = &mut self.cycle {
                 cycle.oplog = Some((incarnation, walk.position()));
@@ -215,6 +230,18 @@ impl Run {
                 detail,
             } => self.broken(incarnation, key, detail, Some((after, until))).await,
         }
+    }
+
+    /// Heals an object of the oplog from a copy, and returns whether that worked.
+    async fn heals(&mut self, incarnation: Incarnation, walked: &Walked) -> Result<bool, Fault> {
+        let Walked::Broken { key, after, .. } = walked else {
+            return Ok(false);
+        };
+        let Some(healed) = heal_oplog(&self.set, incarnation, *after).await? else {
+            return Ok(false);
+        };
+        self.healed(&healed);
+        self.sound(key).await.map(|()| true)
     }
 
     async fn broken(

@@ -115,6 +115,9 @@ impl Run {
         if let CheckKind::Source { full, dry_run } = self.kind {
             return self.compare(full, dry_run).await;
         }
+        if self.find_archived().await? {
+            return Ok(());
+        }
         if !self.cursor.images_done {
             self.images().await?;
             self.cursor.images_done = true;
@@ -127,7 +130,7 @@ impl Run {
                 self.packs().await?;
                 self.oplog(true).await
             }
-            CheckKind::RestoreVerification(_) | CheckKind::Source { .. } => Ok(()),
+            CheckKind::RestoreVerification(_) | CheckKind::Source { .. } | CheckKind::Copy { .. } => Ok(()),
         }
     }
 
@@ -158,7 +161,7 @@ impl Run {
     async fn clear_repaired(&mut self) -> Result<(), Fault> {
         // With this many damaged objects, some are not recorded by name.
         let too_many = self.cursor.found.len() >= limits::DAMAGE_KEPT_PER_SET;
-        if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many {
+        if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many || !self.cursor.packs_done {
             return Ok(());
         }
         let state = self.set.state()?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use headwater_cluster::history::{DisagreementKind, StoreName};
 use headwater_cluster::{State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
+use headwater_store::objects::{StoreError, unless_immutable};
 
 use super::report_removed;
 use crate::base::work::Fault;
@@ -93,21 +94,33 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
             let state = set.state()?;
             let may_go = |(_, name): &ImageName| agrees || is_of_own_history(&state, name);
             for (incarnation, name) in left_over()?.into_iter().filter(may_go) {
-                set.repository.images(incarnation).delete(&name).await?;
+                // They are sorted by age, so a retention rule that keeps one keeps the rest.
+                if unless_immutable(set.repository.images(incarnation).delete(&name).await)?.is_none() {
+                    break;
+                }
             }
         }
     }
     let (_, record) = set.record()?;
     for incarnation in (1..record.incarnation.0).map(Incarnation) {
-        if !emptied.contains(&incarnation) {
-            set.repository.sync_without_scan(incarnation).remove_all().await?;
+        if !emptied.contains(&incarnation)
+            && is_removed(set.repository.sync_without_scan(incarnation).remove_all().await)?
+        {
             emptied.insert(incarnation);
         }
     }
     if record.phase == Phase::Complete {
-        set.stores(record.incarnation).await?.sync.remove_all().await?;
+        is_removed(set.stores(record.incarnation).await?.sync.remove_all().await)?;
     }
     Ok(())
+}
+
+/// Whether sync slices are gone. If the store keeps them, or has no space for the record of their removal, the groom goes on.
+fn is_removed(outcome: Result<(), StoreError>) -> Result<bool, StoreError> {
+    match outcome {
+        Err(StoreError::Full(_)) => Ok(false),
+        outcome => Ok(unless_immutable(outcome)?.is_some()),
+    }
 }
 
 /// Commits an empty command. A command that publishes an image may wait in a log for as long as there is no majority,

@@ -10,10 +10,11 @@ pub mod when;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use headwater_cluster::grooms::{Asked, PACKS_PER_COMMAND};
+use headwater_cluster::grooms::{Asked, Grooming, PACKS_PER_COMMAND};
 use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
-use headwater_model::{Incarnation, Phase};
+use headwater_model::{Incarnation, Phase, limits};
 use headwater_store::pack::groom::Thresholds;
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ pub struct GroomWork {
     next: Instant,
     /// The ended incarnations whose sync slices are gone.
     emptied: BTreeSet<Incarnation>,
+    /// When condemned packs are deleted next. They rest after the store has rejected a deletion.
+    next_removal: Instant,
 }
 
 impl GroomWork {
@@ -42,17 +45,22 @@ impl GroomWork {
             head,
             next,
             emptied: BTreeSet::new(),
+            next_removal: Instant::now(),
         }
     }
 
     /// Deletes condemned packs that are still there: a former owner, or this child before it was interrupted, did not get to it.
-    async fn remove_condemned(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
-        let Some(grooming) = state.grooms.get(&self.set.id) else {
+    async fn remove_condemned(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+        let is_due = |grooming: &&Grooming| grooming.asked.is_some() || self.next_removal <= Instant::now();
+        let Some(grooming) = state.grooms.get(&self.set.id).filter(is_due) else {
             return Ok(());
         };
         let condemned: Vec<String> = grooming.condemned.iter().cloned().collect();
         for packs in condemned.chunks(PACKS_PER_COMMAND) {
             remove_known(&self.set, record, packs).await?;
+        }
+        if !condemned.is_empty() && self.set.ctx.store_health.rejection().is_some() {
+            self.next_removal = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
         }
         Ok(())
     }
@@ -75,6 +83,7 @@ impl GroomWork {
                     .get(&self.set.id)
                     .and_then(|grooming| grooming.last.as_ref()),
                 packs_bytes,
+                is_full: self.set.ctx.store_health.is_full(),
                 now_ms: self.set.ctx.now_ms(),
             },
         ))
@@ -89,9 +98,9 @@ impl GroomWork {
             dry_run: asked.is_some_and(|asked| asked.dry_run),
             ..GroomReport::default()
         };
-        let thresholds = match asked {
-            Some(_) => Thresholds::all_dead_blocks(),
-            None => self.set.ctx.tuning.groom.thresholds,
+        let thresholds = match asked.is_some() || self.set.ctx.store_health.is_full() {
+            true => Thresholds::all_dead_blocks(),
+            false => self.set.ctx.tuning.groom.thresholds,
         };
         let ended = packs::groom(&self.set, &*self.head, record, thresholds, &mut report).await;
         report.ended_ms = self.set.ctx.now_ms();
@@ -125,8 +134,8 @@ pub(super) async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, p
         // They stay condemned, so a later round deletes them.
         return Ok(());
     }
-    set.repository.blocks().remove_condemned(packs).await?;
-    report_removed(set, record, packs).await
+    let gone = set.repository.blocks().remove_condemned(packs).await?;
+    report_removed(set, record, &gone).await
 }
 
 async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {

@@ -8,7 +8,8 @@
 //! A stopped deployment has no head. The groom then locks the place of the head (`ReplicaSetContext::head`), so that no head is still
 //! being closed, and none is opened meanwhile.
 //!
-//! Condemning always ends with a flush, since an earlier groom that failed may have left live blocks in memory only.
+//! In a full store the head cannot write that image, and fails. The groom then takes its place too, and begins with the packs that
+//! have no live block, which needs no write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,6 +65,11 @@ pub async fn groom(
             None
         }
         HeadSeen::None(guard) => Some(guard),
+        // The next head begins with an image that is marked now, so it need not wait for the groom.
+        HeadSeen::Failed(guard) => {
+            drop(guard);
+            None
+        }
     };
     (report.packs, report.bytes_before) = store.stored_size().await?;
     report.bytes_after = report.bytes_before;
@@ -76,6 +82,7 @@ pub async fn groom(
         report.bytes_after = report.bytes_before.saturating_sub(plan.freed_bytes);
         return Ok(());
     }
+    let mut undeleted = 0;
     for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
         let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
         report.copied_bytes += live_bytes.condemn(&batch).await?;
@@ -86,12 +93,19 @@ pub async fn groom(
             packs: packs.clone(),
         };
         submit(&set.ctx.control, condemn).await?;
-        live_bytes.remove(&batch).await?;
-        report_removed(set, record, &packs).await?;
-        report.packs_removed += packs.len() as u64;
+        let gone = live_bytes.remove(&batch).await?;
+        report_removed(set, record, &gone).await?;
+        report.packs_removed += gone.len() as u64;
+        undeleted += packs.len() - gone.len();
+        if undeleted >= limits::UNDELETED_PACKS_MAX {
+            break;
+        }
     }
     (_, report.bytes_after) = store.stored_size().await?;
-    Ok(())
+    match set.ctx.store_health.rejection().filter(|_| undeleted > 0) {
+        Some(why) => Err(Fault::Retry(format!("{undeleted} packs stay in the store: {why}"))),
+        None => Ok(()),
+    }
 }
 
 /// How a groom learns which blocks only the head has.
@@ -100,6 +114,8 @@ enum HeadSeen {
     Image(WrittenImage),
     /// There is no head, and none can be opened while this lock is held.
     None(OwnedMutexGuard<()>),
+    /// The same for a head that has failed in a full store.
+    Failed(OwnedMutexGuard<()>),
 }
 
 async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, Fault> {
@@ -121,8 +137,21 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
             }
         }
     };
-    match tokio::time::timeout(PATIENCE, written).await {
-        Ok(written) => Ok(HeadSeen::Image(written)),
+    let failed = async {
+        while !set.ctx.store_health.is_full() {
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+        }
+        set.head.clone().lock_owned().await
+    };
+    let seen = async {
+        tokio::select! {
+            biased;
+            written = written => HeadSeen::Image(written),
+            place = failed => HeadSeen::Failed(place),
+        }
+    };
+    match tokio::time::timeout(PATIENCE, seen).await {
+        Ok(seen) => Ok(seen),
         Err(_) => Err(Fault::Retry(
             "the head did not report its live blocks; groom again later".to_owned(),
         )),

@@ -10,6 +10,9 @@ use headwater_model::readable::{bytes, seconds};
 
 use crate::base::settings::GroomRules;
 
+/// The rest between two grooms of a full store. The backup stands still, and a snapshot may have expired meanwhile.
+const FULL_REST_MS: i64 = 300_000;
+
 /// The facts for a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct GroomInputs<'a> {
@@ -19,6 +22,8 @@ pub struct GroomInputs<'a> {
     pub last: Option<&'a GroomReport>,
     /// Bytes of all packs.
     pub packs_bytes: u64,
+    /// Whether the store is full.
+    pub is_full: bool,
     /// The present time in milliseconds since 1970.
     pub now_ms: i64,
 }
@@ -70,6 +75,10 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
     if seen.asked {
         return run("a user asked for it");
     }
+    let has_rested = |last: &GroomReport| !(0..FULL_REST_MS).contains(&(seen.now_ms - last.ended_ms));
+    if seen.is_full && seen.last.is_none_or(has_rested) {
+        return run("the store is full");
+    }
     let least = rules.thresholds.dead_min_bytes;
     let Some(last) = seen.last else {
         return match seen.packs_bytes > least {
@@ -83,12 +92,17 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
     };
     let age_ms = seen.now_ms - last.ended_ms;
     // A clock that was set back must not delay the groom permanently.
-    if (0..rules.rest_ms).contains(&age_ms) {
+    let rest_ms = if seen.is_full {
+        FULL_REST_MS.min(rules.rest_ms)
+    } else {
+        rules.rest_ms
+    };
+    if (0..rest_ms).contains(&age_ms) {
         let outcome = match &last.error {
             Some(error) => format!("failed: {error}"),
             None => "was a moment ago".to_owned(),
         };
-        let left = until(rules.rest_ms - age_ms);
+        let left = until(rest_ms - age_ms);
         return wait(format!("the last one {outcome}; next check in {left}"));
     }
     if last.error.is_some() {
@@ -139,6 +153,7 @@ mod tests {
             asked,
             last,
             packs_bytes,
+            is_full: false,
             now_ms,
         };
         match decide(&rules, &seen) {
@@ -177,6 +192,21 @@ mod tests {
             let decided = decided(asked, last, bytes, now_ms);
             assert_eq!(decided.is_ok(), runs, "{asked} {last:?} {bytes} {now_ms}: {decided:?}");
         }
+    }
+
+    #[test]
+    fn a_full_store_is_groomed_every_five_minutes() {
+        let runs = [FULL_REST_MS - 1, FULL_REST_MS].map(|now_ms| {
+            let seen = GroomInputs {
+                asked: false,
+                last: Some(&GroomReport::default()),
+                packs_bytes: 1,
+                is_full: true,
+                now_ms,
+            };
+            matches!(decide(&GroomRules::default(), &seen), Decision::Run { .. })
+        });
+        assert_eq!(runs, [false, true]);
     }
 
     #[test]

@@ -14,6 +14,8 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::{Certificate, ClientBuilder, NoProxy, Proxy};
 
+use super::retries::Retrying;
+
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// After this long without a byte of a response, the request counts as lost. Amazon responds within a second; a small
 /// service with busy disks may take half a minute.
@@ -138,11 +140,12 @@ impl HttpConnector for Connector {
                 source: Box::new(error),
             }),
         };
-        Ok(HttpClient::new(Patient {
+        let patient = Patient {
             // A response may take any time while its bytes keep coming.
             reading: client(self.builder(options).read_timeout(SILENCE))?,
             writing: client(self.builder(options).timeout(deadline(BODY_MAX_BYTES)))?,
-        }))
+        };
+        Ok(HttpClient::new(Retrying(HttpClient::new(patient))))
     }
 }
 
@@ -158,19 +161,10 @@ impl HttpService for Patient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let bytes = request.body().content_length();
         if bytes == 0 {
-            return self.reading.execute(request).await.map_err(lasting);
+            return self.reading.execute(request).await;
         }
         let answered = tokio::time::timeout(deadline(bytes), self.writing.execute(request)).await;
-        let answer = answered.unwrap_or_else(|late| Err(HttpError::new(HttpErrorKind::Timeout, late)));
-        answer.map_err(lasting)
-    }
-}
-
-/// Gives the error of a certificate a kind that is not retried, since it would be the same each time.
-fn lasting(error: HttpError) -> HttpError {
-    match is_of_certificate(&error) {
-        true => HttpError::new(HttpErrorKind::Decode, error),
-        false => error,
+        answered.unwrap_or_else(|late| Err(HttpError::new(HttpErrorKind::Timeout, late)))
     }
 }
 

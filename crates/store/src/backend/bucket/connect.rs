@@ -1,16 +1,17 @@
 //! Opening a bucket from its URI.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use headwater_host::{Blocking, Host, real};
-use headwater_model::store_uri::{AzureStore, ChecksumKind, Conditions, GoogleStore, S3Store, StoreUri};
+use headwater_model::store_uri::{
+    AzureStore, ChecksumKind, Conditions, GoogleStore, S3Store, ServerSideEncryption, StoreUri,
+};
 use jiff::Timestamp;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::HttpConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{ObjectStore, RetryConfig};
 
 use super::client::{Connector, is_plain};
 use super::{BucketObjects, S3Bucket, credentials};
@@ -18,11 +19,6 @@ use crate::backend::open::Access;
 use crate::backend::probe;
 use crate::objects::{Objects, StoreError};
 use crate::ownership;
-
-/// Errors that last longer are returned: callers have time limits of their own, and another daemon may take over.
-const RETRY_DEADLINE: Duration = Duration::from_secs(30);
-/// High enough that only the time limit ends the retries.
-const RETRIES: usize = 100;
 
 /// The environment variables that other programs take a proxy from.
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
@@ -129,6 +125,14 @@ async fn opened<C: ObjectStore>(
             Err(error) => return Err(error),
         },
     };
+    let probed = match probed {
+        // A daemon must start on a full store, since only a daemon can groom it.
+        Err(error @ StoreError::Full(_)) => {
+            tracing::warn!(%error, "the store is not tested");
+            Ok(())
+        }
+        probed => probed,
+    };
     let lacks_conditions = probed.is_err();
     let objects = match (probed, conditions) {
         (Err(StoreError::Refused { key, detail }), Conditions::Warn) => {
@@ -187,17 +191,11 @@ fn is_unknown(detail: &str) -> bool {
     detail.contains("NotImplemented") || detail.contains("501 Not Implemented")
 }
 
-fn retries() -> RetryConfig {
+/// The library repeats nothing: [`super::retries`] does.
+fn no_retries() -> RetryConfig {
     RetryConfig {
-        backoff: BackoffConfig {
-            init_backoff: Duration::from_millis(100),
-            max_backoff: Duration::from_secs(5),
-            // Each pause is random, between the first one and the last one times this number: with 2 they would hardly
-            // grow.
-            base: 3.0,
-        },
-        max_retries: RETRIES,
-        retry_timeout: RETRY_DEADLINE,
+        max_retries: 0,
+        ..RetryConfig::default()
     }
 }
 
@@ -223,7 +221,7 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucke
         .with_bucket_name(&place.bucket)
         // Several services lack the request that deletes many objects, and this store deletes one at a time anyway.
         .with_disable_bulk_delete(true)
-        .with_retry(retries());
+        .with_retry(no_retries());
     if let Some(region) = &place.region {
         builder = builder.with_region(region);
     }
@@ -248,6 +246,17 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucke
     };
     if let Some(checksum) = checksum {
         builder = builder.with_checksum_algorithm(checksum);
+    }
+    // The library's keys for these settings have no public name.
+    let encryption = [
+        ("aws_server_side_encryption", place.sse.map(ServerSideEncryption::text)),
+        ("aws_sse_kms_key_id", place.sse_kms_key_id.as_deref()),
+    ];
+    for (key, value) in encryption {
+        if let Some(value) = value {
+            let key = key.parse().map_err(|e: object_store::Error| failed(e.to_string()))?;
+            builder = builder.with_config(key, value);
+        }
     }
     if let Some(path_style) = place.path_style.or(place.endpoint.as_ref().map(|_| true)) {
         builder = builder.with_virtual_hosted_style_request(!path_style);
@@ -275,7 +284,7 @@ fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<imp
     let failed = |detail: String| StoreError::refused(&shown, detail);
     let mut builder = GoogleCloudStorageBuilder::from_env()
         .with_bucket_name(&place.bucket)
-        .with_retry(retries());
+        .with_retry(no_retries());
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_base_url(endpoint);
     }
@@ -295,7 +304,7 @@ fn azure_client(place: &AzureStore, blocking: Arc<dyn Blocking>) -> Result<impl 
     let failed = |detail: String| StoreError::refused(&shown, detail);
     let mut builder = MicrosoftAzureBuilder::from_env()
         .with_container_name(&place.container)
-        .with_retry(retries());
+        .with_retry(no_retries());
     if let Some(account) = &place.account {
         builder = builder.with_account(account);
     }

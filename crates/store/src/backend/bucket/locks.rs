@@ -5,14 +5,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::FutureExt;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
 use md5::{Digest, Md5};
 use object_store::signer::{HeaderName, HeaderValue, Method, SignedUrlOptions};
 use serde::Deserialize;
 
-use super::again;
 use super::s3::{S3Bucket, needing};
 use super::versions::{Version, VersionListing};
 use crate::objects::StoreError;
@@ -122,7 +120,7 @@ impl S3Bucket {
         let options = SignedUrlOptions::new()
             .with_query(query)
             .with_signed_header(HeaderName::from_static("content-md5"), checksum);
-        match again(|| self.send(Method::PUT, Some(key), &options, &body).boxed()).await {
+        match self.send(Method::PUT, Some(key), &options, &body).await {
             // The version has expired since the listing. A scrub reports it if a backup needs it.
             Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
             Err(error) => Err(needing("s3:PutObjectRetention")(error)),

@@ -5,33 +5,29 @@
 //! see every acknowledged write, and because a condition (`If-None-Match: *`; Google's `x-goog-if-generation-match: 0`)
 //! lets one of several writers win. Some services do not honour the condition, so [`super::probe`] tests it when a
 //! store is opened.
-//!
-//! The client repeats requests that were throttled or refused for a moment, and this module those that were interrupted.
-//! If the first attempt of a `put_new` took effect, the repeated one returns `Exists`, as it does when the caller repeats
-//! it; existing bytes are never replaced.
 
 mod client;
 mod connect;
 mod credentials;
+mod failure;
 mod locks;
+mod retries;
 mod s3;
 mod versions;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{FutureExt, TryStreamExt};
-use object_store::client::{HttpError, HttpErrorKind};
+use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
-use client::{BODY_MAX_BYTES, innermost, is_of_certificate};
+use client::BODY_MAX_BYTES;
 pub use connect::{OpenedBucket, amazon, azure, google};
+use failure::{failure, is_rejection, rejection};
 pub use locks::{Extension, LockRule};
 pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
@@ -40,17 +36,9 @@ use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_pref
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
 const CONFLICTS: usize = 5;
-/// Pauses before an interrupted request is repeated.
-const PAUSES: [Duration; 3] = [
-    Duration::from_millis(50),
-    Duration::from_millis(200),
-    Duration::from_millis(800),
-];
 /// Larger objects are uploaded in parts of this size, several at once.
 const PART_BYTES: usize = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
-/// The most characters of a service's error message that are passed on.
-const MESSAGE_MAX_CHARS: usize = 400;
 
 /// A bucket, or a prefix of it.
 pub struct BucketObjects {
@@ -168,94 +156,6 @@ impl BucketObjects {
     }
 }
 
-/// Repeats a request after each of the [`PAUSES`], as long as it fails with an error that `may_pass`.
-async fn repeated<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
-    request: impl Fn() -> F,
-    may_pass: impl Fn(&E) -> bool,
-) -> Result<T, E> {
-    for pause in PAUSES {
-        match request().await {
-            Err(error) if may_pass(&error) => tracing::debug!(%error, "repeating a request"),
-            other => return other,
-        }
-        tokio::time::sleep(pause).await;
-    }
-    request().await
-}
-
-/// Repeats interrupted reads: the client repeats failed requests, but not responses that end early.
-async fn again<'a, T>(read: impl Fn() -> BoxFuture<'a, Result<T, StoreError>>) -> Result<T, StoreError> {
-    repeated(read, |error| matches!(error, StoreError::Unavailable { .. })).await
-}
-
-/// Repeats a write whose connection was reset, which the client does only for requests that it takes for idempotent. MinIO
-/// closes a connection without notice after a failed condition, so the next request on it meets that.
-async fn uninterrupted<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<T, Error> {
-    repeated(write, |error| is_interrupted(error)).await
-}
-
-fn is_interrupted(error: &(dyn std::error::Error + 'static)) -> bool {
-    match error.downcast_ref::<HttpError>() {
-        Some(error) => matches!(error.kind(), HttpErrorKind::Interrupted | HttpErrorKind::Unknown),
-        None => error.source().is_some_and(is_interrupted),
-    }
-}
-
-fn failure(key: &str, error: &Error) -> StoreError {
-    let message = error.to_string();
-    let has = |codes: [&str; 4]| codes.iter().any(|code| message.contains(code));
-    let denied = || {
-        let detail = format!("permission denied for the store's credentials: {}", shortened(&message));
-        StoreError::unavailable(key, detail)
-    };
-    match error {
-        Error::NotFound { .. } if message.contains("NoSuchBucket") || message.contains("ContainerNotFound") => {
-            StoreError::unavailable(key, "the bucket does not exist: create it, or correct the store's URI")
-        }
-        Error::NotFound { .. } => StoreError::NotFound(key.to_owned()),
-        _ if message.contains("InvalidObjectState") || message.contains("BlobArchived") => {
-            let detail =
-                "it was moved to an archive class: restore it there, and remove the lifecycle rule that moved it";
-            StoreError::unavailable(key, detail)
-        }
-        _ if message.contains("RequestTimeTooSkewed") => {
-            StoreError::unavailable(key, "this machine's clock is off by more than 15 minutes: set it")
-        }
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => denied(),
-        _ if has(["QuotaExceeded", "StorageFull", "InsufficientStorage", "EntityTooLarge"]) => {
-            StoreError::Full(key.to_owned())
-        }
-        // The library gives the error of a listing no kind.
-        _ if message.contains("403 Forbidden") || message.contains("401 Unauthorized") => denied(),
-        _ if is_of_certificate(error) => {
-            let cure = "add caFile=PATH with the CA certificate to the store's URI, and use the host name in it";
-            StoreError::unavailable(key, format!("{}: {cure}", innermost(error)))
-        }
-        _ => match innermost(error).to_string() {
-            cause if message.contains(&cause) => StoreError::unavailable(key, shortened(&message)),
-            cause => StoreError::unavailable(key, format!("{}: {}", shortened(&message), shortened(&cause))),
-        },
-    }
-}
-
-/// The reason in a service's error message, which is at its end; the beginning of the message if it has none.
-fn shortened(message: &str) -> String {
-    let between = |name: &str| {
-        let (_, rest) = message.split_once(&format!("<{name}>"))?;
-        rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
-    };
-    let reason = match (between("Code"), between("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
-        (Some(code), None) => code.to_owned(),
-        _ => message.to_owned(),
-    };
-    reason
-        .chars()
-        .filter(|c| !c.is_control())
-        .take(MESSAGE_MAX_CHARS)
-        .collect()
-}
-
 #[async_trait]
 impl Objects for BucketObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
@@ -268,14 +168,19 @@ impl Objects for BucketObjects {
             };
         }
         for _ in 0..CONFLICTS {
-            let create = || {
-                self.store
-                    .put_opts(&path, PutPayload::from_bytes(bytes.clone()), PutMode::Create.into())
-            };
-            match uninterrupted(create).await {
+            let payload = PutPayload::from_bytes(bytes.clone());
+            match self.store.put_opts(&path, payload, PutMode::Create.into()).await {
                 Ok(_) => return Ok(Put::Created),
                 Err(Error::AlreadyExists { .. }) => {}
-                Err(error) => return Err(failure(key, &error)),
+                Err(error) => {
+                    // A service may look at its retention rules or its quota before it looks at the condition.
+                    let failed = failure(key, &error);
+                    let may_exist = is_rejection(&error) || matches!(failed, StoreError::Full(_));
+                    return match may_exist && self.head(key, &path).await.is_ok() {
+                        true => Ok(Put::Exists),
+                        false => Err(failed),
+                    };
+                }
             }
             // Another writer may only be about to write the object: check whether it did.
             match self.head(key, &path).await {
@@ -294,37 +199,47 @@ impl Objects for BucketObjects {
         let path = self.path(key)?;
         let put = match bytes.len() {
             0..=BODY_MAX_BYTES => self.store.put(&path, PutPayload::from_bytes(bytes)).await.map(drop),
-            _ => uninterrupted(|| self.put_in_parts(&path, bytes.clone())).await,
+            _ => match self.put_in_parts(&path, bytes.clone()).await {
+                // The answer to the last request was lost, and its repetition finds the upload no more.
+                Err(Error::NotFound { .. }) => self.put_in_parts(&path, bytes).await,
+                put => put,
+            },
         };
-        put.map_err(|e| failure(key, &e))
+        match put {
+            Err(error) if is_rejection(&error) && self.head(key, &path).await.is_ok() => Err(rejection(key, &error)),
+            put => put.map_err(|e| failure(key, &e)),
+        }
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        let path = self.path(key)?;
-        again(|| self.read(key, &path).boxed()).await
+        self.read(key, &self.path(key)?).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let path = self.path(key)?;
-        again(|| self.read_range(key, &path, range.clone()).boxed()).await
+        self.read_range(key, &self.path(key)?, range).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        again(|| self.list_prefix(prefix).boxed()).await
+        self.list_prefix(prefix).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         let path = self.path(key)?;
-        match uninterrupted(|| self.store.delete(&path)).await {
+        match self.store.delete(&path).await {
             Err(Error::NotFound { .. }) | Ok(()) => Ok(()),
+            // Credentials that have expired are rejected too, but they cannot read either.
+            Err(error) if is_rejection(&error) => match self.head(key, &path).await {
+                Ok(_) => Err(rejection(key, &error)),
+                Err(StoreError::NotFound(_)) => Ok(()),
+                Err(_) => Err(failure(key, &error)),
+            },
             Err(error) => Err(failure(key, &error)),
         }
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        let path = self.path(key)?;
-        again(|| self.head(key, &path).boxed()).await
+        self.head(key, &self.path(key)?).await
     }
 
     fn bills_requests(&self, _key: &str) -> bool {

@@ -5,7 +5,6 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpClient, HttpError, HttpRequest};
 use object_store::path::Path;
@@ -13,7 +12,8 @@ use object_store::signer::{Method, SignedUrlOptions, Signer};
 use serde::de::DeserializeOwned;
 
 use super::client::innermost;
-use super::{again, failure, shortened};
+use super::failure::{failure, shortened};
+use super::retries::is_transient;
 use crate::objects::StoreError;
 
 /// As long as S3 accepts any other signature.
@@ -46,7 +46,7 @@ impl S3Bucket {
         query: &[(&str, &str)],
     ) -> Result<T, StoreError> {
         let options = SignedUrlOptions::new().with_query(query.iter().copied());
-        let body = again(|| self.send(Method::GET, key, &options, "").boxed()).await?;
+        let body = self.send(Method::GET, key, &options, "").await?;
         quick_xml::de::from_reader(&body[..])
             .map_err(|e| StoreError::unavailable(&self.shown, format!("its response is invalid: {e}")))
     }
@@ -80,10 +80,11 @@ impl S3Bucket {
         if status.is_success() {
             return Ok(answer);
         }
-        let reason = shortened(&format!("{status} {}", String::from_utf8_lossy(&answer)));
+        let answer = String::from_utf8_lossy(&answer);
+        let reason = shortened(&format!("{status} {answer}"));
         Err(match status.as_u16() {
             404 if !reason.contains("NoSuchBucket") => StoreError::NotFound(name.to_owned()),
-            408 | 429 | 500 | 502.. => StoreError::unavailable(name, reason),
+            _ if is_transient(status, &answer) => StoreError::unavailable(name, reason),
             _ => StoreError::refused(name, reason),
         })
     }

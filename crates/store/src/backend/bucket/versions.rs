@@ -5,12 +5,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use jiff::Timestamp;
 use object_store::signer::{Method, SignedUrlOptions, Url};
 use serde::Deserialize;
 
-use super::again;
 use super::s3::{S3Bucket, needing};
 use crate::objects::{StoreError, check_key};
 use crate::oplog_store::{second_of_slice, slices_from};
@@ -223,7 +221,7 @@ impl S3Bucket {
     /// Reads one version.
     pub async fn read(&self, version: &Version) -> Result<Bytes, StoreError> {
         let options = SignedUrlOptions::new().with_query([("versionId", &version.version_id)]);
-        let read = again(|| self.send(Method::GET, Some(&version.key), &options, "").boxed()).await;
+        let read = self.send(Method::GET, Some(&version.key), &options, "").await;
         read.map_err(needing("s3:GetObjectVersion"))
     }
 

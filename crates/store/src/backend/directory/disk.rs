@@ -293,7 +293,7 @@ impl Disk {
     }
 
     fn write_scratch(&self, scratch: &Scratch, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
-        let path = scratch.path(self.written.fetch_add(1, Ordering::Relaxed));
+        let path = scratch.path(self.written.fetch_add(1, Ordering::Relaxed))?;
         let written = File::create_new(&path).and_then(|mut file| {
             write(&mut file, bytes)?;
             // A file system that allocates late reports here that it is full, which passes.

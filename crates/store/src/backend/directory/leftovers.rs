@@ -14,7 +14,8 @@ pub struct Scratch {
     root: PathBuf,
     /// Device and inode of the root.
     identity: (u64, u64),
-    own: Mutex<Own>,
+    /// `None` while the file system has no space for it.
+    own: Mutex<Option<Own>>,
 }
 
 struct Own {
@@ -44,23 +45,32 @@ impl Scratch {
                 );
             }
         }
+        let own = match make_own(&all) {
+            // A daemon must start on a full store, since only a daemon can groom it.
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => None,
+            made => Some(made?),
+        };
         Ok(Scratch {
-            own: Mutex::new(make_own(&all)?),
+            own: Mutex::new(own),
             identity: identity(root)?,
             root: root.to_owned(),
         })
     }
 
     /// The path of a temporary file.
-    pub fn path(&self, number: u64) -> PathBuf {
-        self.own.lock().folder.join(format!("{number:x}"))
+    pub fn path(&self, number: u64) -> io::Result<PathBuf> {
+        if let Some(own) = &*self.own.lock() {
+            return Ok(own.folder.join(format!("{number:x}")));
+        }
+        self.renew()?;
+        self.path(number)
     }
 
     /// Creates a new folder if the present one is gone. Fails if the root is not the same directory any more, such as
     /// the empty mount point of a file system that is gone: files written there would not be in the store.
     pub fn renew(&self) -> io::Result<()> {
         let mut own = self.own.lock();
-        if own.folder.join("lock").exists() {
+        if own.as_ref().is_some_and(|own| own.folder.join("lock").exists()) {
             return Ok(());
         }
         if identity(&self.root)? != self.identity {
@@ -73,7 +83,7 @@ impl Scratch {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        *own = make_own(&all)?;
+        *own = Some(make_own(&all)?);
         Ok(())
     }
 }
@@ -81,7 +91,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         // If this fails, the next process that opens the store removes the folder.
-        let _ = remove(&self.own.lock().folder);
+        let _ = self.own.lock().as_ref().map(|own| remove(&own.folder));
     }
 }
 
@@ -104,7 +114,7 @@ fn make_own(all: &Path) -> io::Result<Own> {
         let locked = File::create_new(&held).and_then(|lock| lock.lock().map(|()| lock));
         match locked {
             Ok(lock) if held.exists() => return Ok(Own { folder, _lock: lock }),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return remove(&folder).and(Err(error)),
             _ => {}
         }
     }

@@ -1,0 +1,234 @@
+//! Turns to the second copies where the first store is damaged, so that a reader goes on before a check has healed it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use headwater_cluster::integrity::CheckKind;
+use headwater_model::{BlockId, Incarnation, Optime, ReplicaSetId};
+use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::{OplogStore, OtherOplogs};
+use headwater_store::ownership;
+use headwater_store::pack::PackStore;
+use headwater_store::repository::Repository;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::context::NodeContext;
+use crate::base::copies::CopyTarget;
+use crate::base::encryption::Location;
+use crate::base::submit::ask_check;
+
+/// How long a copy may take to show that it answers.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+/// How long readers rely on that answer, and how long one request for a check suffices. A lost pack has thousands of blocks.
+const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// How many damaged places of the oplog wait for the owner's next check step. A scrub finds the others.
+const OPLOG_DAMAGE_KEPT: usize = 64;
+
+/// Whether another store may have what a read has failed to get.
+fn is_unreadable(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::Damaged { .. } | StoreError::NotFound(_) | StoreError::Archived(_)
+    )
+}
+
+/// One replica set in the second copies.
+pub struct SecondCopies {
+    ctx: NodeContext,
+    id: ReplicaSetId,
+    is_owner: bool,
+    /// The copies that have answered, and when.
+    answering: Mutex<Option<(Instant, Vec<CopyTarget>)>>,
+    check_asked: Mutex<Option<Instant>>,
+    oplog_damage: Mutex<BTreeSet<(Incarnation, Optime)>>,
+}
+
+impl SecondCopies {
+    /// Makes no request yet.
+    pub fn new(ctx: NodeContext, id: ReplicaSetId, is_owner: bool) -> Arc<SecondCopies> {
+        Arc::new(SecondCopies {
+            ctx,
+            id,
+            is_owner,
+            answering: Mutex::default(),
+            check_asked: Mutex::default(),
+            oplog_damage: Mutex::default(),
+        })
+    }
+
+    /// Whether this daemon has a copy.
+    pub fn exist(&self) -> bool {
+        !self.ctx.tuning.copies.is_empty()
+    }
+
+    async fn open(&self, copy: &CopyTarget) -> Result<Repository, StoreError> {
+        let location = Location::of(&self.ctx.control.state(), &self.id)?;
+        let store = copy.objects(&self.ctx.host).await?;
+        location.reader_in(&self.ctx, &store, Some(copy.name.clone())).await
+    }
+
+    /// The replica set in each copy that answers now.
+    pub async fn answering_now(&self) -> Vec<Repository> {
+        let (mut copies, mut repositories) = (Vec::new(), Vec::new());
+        for copy in &self.ctx.tuning.copies {
+            let opened = async {
+                ownership::owner(copy.objects(&self.ctx.host).await?.as_ref()).await?;
+                self.open(copy).await
+            };
+            let opened = tokio::time::timeout(ANSWERS_WITHIN, opened).await;
+            match opened.unwrap_or_else(|elapsed| Err(StoreError::unavailable(&copy.name, elapsed))) {
+                Ok(repository) => {
+                    copies.push(copy.clone());
+                    repositories.push(repository);
+                }
+                Err(error) => tracing::warn!(copy = copy.name, %error, "a copy cannot stand in for damaged data now"),
+            }
+        }
+        *self.answering.lock() = Some((Instant::now(), copies));
+        repositories
+    }
+
+    /// The replica set in each copy that has lately answered.
+    async fn answering(&self) -> Vec<Repository> {
+        let known = self.answering.lock().clone();
+        let Some((_, copies)) = known.filter(|(at, _)| at.elapsed() < REMEMBERED_FOR) else {
+            return self.answering_now().await;
+        };
+        let mut repositories = Vec::new();
+        for copy in &copies {
+            repositories.extend(self.open(copy).await);
+        }
+        repositories
+    }
+
+    /// Has the owner heal what a reader has met, without holding up that reader.
+    fn ask_check(&self, kind: CheckKind) {
+        let state = self.ctx.control.state();
+        let mut checks = state
+            .integrity_of(&self.id)
+            .into_iter()
+            .flat_map(|known| known.checks.values());
+        let mut asked = self.check_asked.lock();
+        if asked.is_some_and(|at| at.elapsed() < REMEMBERED_FOR)
+            || checks.any(|check| check.is_running() && check.kind == kind)
+        {
+            return;
+        }
+        *asked = Some(Instant::now());
+        let (ctx, id) = (self.ctx.clone(), self.id.clone());
+        drop(self.ctx.host.spawn(async move {
+            if let Err(fault) = ask_check(&ctx, &id, kind, ctx.now_ms()).await {
+                tracing::warn!(set = %id, ?fault, "damage is not healed yet; run `headwater verify data --full`");
+            }
+        }));
+    }
+
+    /// Reads the manifest of an image from the first store, or from a copy.
+    pub async fn manifest(
+        &self,
+        first: &Repository,
+        incarnation: Incarnation,
+        name: &str,
+    ) -> Result<Bytes, StoreError> {
+        let error = match first.images(incarnation).get(name).await {
+            Err(error) if is_unreadable(&error) => error,
+            read => return read,
+        };
+        for copy in self.answering().await {
+            if let Ok(manifest) = copy.images(incarnation).get(name).await {
+                self.ask_check(CheckKind::Structure);
+                return Ok(manifest);
+            }
+        }
+        Err(error)
+    }
+
+    /// The blocks of the first store, with the copies behind them.
+    pub fn behind_blocks(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
+        match self.exist() {
+            true => Arc::new(CopiedBlocks(first, self.clone())),
+            false => first,
+        }
+    }
+
+    /// An oplog of the first store, with the copies behind it.
+    pub fn behind_oplog(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
+        Arc::new(match self.exist() {
+            true => first.with_others(Arc::new(CopiedOplog(incarnation, self.clone()))),
+            false => first,
+        })
+    }
+
+    /// The damaged places of the oplog that the owner has met since the last call.
+    pub fn take_oplog_damage(&self) -> BTreeSet<(Incarnation, Optime)> {
+        std::mem::take(&mut self.oplog_damage.lock())
+    }
+}
+
+struct CopiedBlocks(Arc<PackStore>, Arc<SecondCopies>);
+
+#[async_trait]
+impl Blocks for CopiedBlocks {
+    async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
+        self.0.put(raw).await
+    }
+
+    async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        let CopiedBlocks(first, copies) = self;
+        let error = match first.get(id).await {
+            Err(error) if is_unreadable(&error) => error,
+            read => return read,
+        };
+        for copy in copies.answering().await {
+            let Ok(raw) = copy.blocks().get(id).await else { continue };
+            match error {
+                // The owner's index has recorded the damaged pack already.
+                StoreError::Damaged { .. } if copies.is_owner => {}
+                StoreError::Damaged { .. } => copies.ask_check(CheckKind::Data),
+                _ => copies.ask_check(CheckKind::Structure),
+            }
+            return Ok(raw);
+        }
+        Err(error)
+    }
+
+    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        self.0.read_ahead(ids)
+    }
+
+    fn contains(&self, id: BlockId) -> bool {
+        self.0.contains(id)
+    }
+
+    async fn flush(&self) -> Result<(), StoreError> {
+        self.0.flush().await
+    }
+}
+
+struct CopiedOplog(Incarnation, Arc<SecondCopies>);
+
+#[async_trait]
+impl OtherOplogs for CopiedOplog {
+    async fn open(&self) -> Vec<Arc<OplogStore>> {
+        let mut oplogs = Vec::new();
+        for copy in self.1.answering().await {
+            oplogs.extend(copy.oplog(self.0).await.map(Arc::new));
+        }
+        oplogs
+    }
+
+    fn note_damage(&self, after: Optime) {
+        let CopiedOplog(incarnation, copies) = self;
+        let mut known = copies.oplog_damage.lock();
+        if !copies.is_owner {
+            copies.ask_check(CheckKind::Data);
+        } else if known.len() < OPLOG_DAMAGE_KEPT {
+            known.insert((*incarnation, after));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The one policy by which every request to a bucket is repeated. It works below the client library, whose own retries are
+//! off, so it covers the requests that the library lacks, and a failed page of a listing costs only that page.
+//!
+//! Every request may be repeated: if the first attempt of a conditional write took effect, the next one finds the object.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use headwater_host::Backoff;
+use headwater_model::limits::STORE_RETRY_SECONDS;
+use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
+use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::client::is_of_certificate;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// A service that is back is used again within this time.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The codes that may pass although their status does not say so, from the error lists of S3, KMS, Google and Azure.
+const TRANSIENT_CODES: [&str; 14] = [
+    "ConditionalRequestConflict",
+    "IncompleteBody",
+    "InternalError",
+    "KMS.ThrottlingException",
+    "OperationAborted",
+    "OperationTimedOut",
+    "PriorRequestNotComplete",
+    "RequestLimitExceeded",
+    "RequestThrottled",
+    "RequestTimeout",
+    "ServerBusy",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+];
+
+/// Whether an answer says that there is no space. Ceph and Backblaze say so with 403, MinIO with 400 or 507.
+pub fn is_of_quota(answer: &str) -> bool {
+    const SIGNS: [&str; 6] = [
+        "QuotaExceeded",
+        "StorageFull",
+        "InsufficientStorage",
+        "Insufficient Storage",
+        "EntityTooLarge",
+        "storage cap",
+    ];
+    SIGNS.iter().any(|sign| answer.contains(sign))
+}
+
+/// Whether the same request may get another answer than this error.
+pub fn is_transient(status: StatusCode, body: &str) -> bool {
+    let has_code = |code: &&str| body.contains(&format!("<Code>{code}</Code>"));
+    let is_of_server = status.is_server_error() && !matches!(status.as_u16(), 501 | 505 | 507);
+    !is_of_quota(body) && (is_of_server || matches!(status.as_u16(), 408 | 429) || TRANSIENT_CODES.iter().any(has_code))
+}
+
+/// Whether a request without a complete answer would fail in the same way again.
+fn is_lasting(error: &HttpError) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<reqwest::Error>());
+    is_of_certificate(error) || cause.is_some_and(|cause| cause.is_builder() || cause.is_redirect())
+}
+
+/// Repeats the requests of a client.
+#[derive(Debug)]
+pub struct Retrying(pub HttpClient);
+
+impl Retrying {
+    /// One attempt, and whether another one may do better. It reads the whole answer, since that may end early.
+    async fn attempt(&self, request: HttpRequest) -> (Result<HttpResponse, HttpError>, bool) {
+        // S3 reports the failure to join the parts of an upload in the body of a success.
+        let may_hide_error = request.method() == Method::POST;
+        let answered = async {
+            let (head, body) = self.0.execute(request).await?.into_parts();
+            Ok::<(_, Bytes), HttpError>((head, body.bytes().await?))
+        };
+        match answered.await {
+            Ok((head, body)) => {
+                let may_be_error = may_hide_error || !head.status.is_success();
+                let may_pass = may_be_error && is_transient(head.status, &String::from_utf8_lossy(&body));
+                (Ok(HttpResponse::from_parts(head, body.into())), may_pass)
+            }
+            Err(error) => {
+                let may_pass = !is_lasting(&error);
+                (Err(error), may_pass)
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl HttpService for Retrying {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (began, mut first_failure) = (Instant::now(), None);
+        let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        loop {
+            let (outcome, may_pass) = self.attempt(request.clone()).await;
+            if !may_pass || first_failure.get_or_insert_with(Instant::now).elapsed().as_secs() >= STORE_RETRY_SECONDS {
+                return outcome;
+            }
+            let status = outcome.ok().map(|answer| answer.status().as_u16());
+            tracing::debug!(method = %request.method(), status, "repeating a request to a bucket");
+            // The nanoseconds differ between requests that have failed together.
+            tokio::time::sleep(pauses.after_failure(began.elapsed().subsec_nanos().into())).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use object_store::client::HttpRequestBody;
+
+    use super::*;
+
+    /// A service that gives one answer to so many requests, and succeeds afterwards.
+    #[derive(Debug)]
+    struct Failing(u16, &'static str, Arc<AtomicU32>);
+
+    #[async_trait]
+    impl HttpService for Failing {
+        async fn call(&self, _: HttpRequest) -> Result<HttpResponse, HttpError> {
+            if self.2.fetch_sub(1, Ordering::SeqCst) == 0 {
+                return Ok(HttpResponse::new(String::new().into()));
+            }
+            let mut answer = HttpResponse::new(format!("<Error><Code>{}</Code></Error>", self.1).into());
+            *answer.status_mut() = StatusCode::from_u16(self.0).unwrap();
+            Ok(answer)
+        }
+    }
+
+    /// Whether a request outlasts so many failures.
+    async fn passes(method: Method, status: u16, code: &'static str, failures: u32) -> bool {
+        let service = Failing(status, code, Arc::new(failures.into()));
+        let mut request = HttpRequest::new(HttpRequestBody::empty());
+        *request.method_mut() = method;
+        let answer = Retrying(HttpClient::new(service)).call(request).await.unwrap();
+        answer.into_body().bytes().await.unwrap().is_empty()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_code_of_an_answer_decides_with_its_status() {
+        for (method, status, code, is_repeated) in [
+            (Method::GET, 503, "SlowDown", true),
+            (Method::GET, 429, "", true),
+            (Method::PUT, 400, "RequestTimeout", true),
+            (Method::PUT, 409, "OperationAborted", true),
+            (Method::POST, 200, "InternalError", true),
+            (Method::GET, 200, "InternalError", false),
+            (Method::PUT, 501, "NotImplemented", false),
+            (Method::PUT, 507, "XMinioStorageFull", false),
+            (Method::PUT, 503, "QuotaExceeded", false),
+            (Method::PUT, 403, "AccessDenied", false),
+            (Method::PUT, 409, "BlobImmutableDueToPolicy", false),
+        ] {
+            assert_eq!(passes(method, status, code, 8).await, is_repeated, "{status} {code}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_retries_end_after_their_time() {
+        let began = Instant::now();
+        assert!(!passes(Method::GET, 503, "SlowDown", 1000).await);
+        assert!((30..=35).contains(&began.elapsed().as_secs()));
+    }
+}

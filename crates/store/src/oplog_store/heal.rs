@@ -1,0 +1,190 @@
+//! Reads past damage through the same oplog in other stores, and stores those slices again.
+//!
+//! A slice has the same bytes in every store, but each store merges other slices into a segment. So a damaged segment is built
+//! again, from its own intact slices and those of the others.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use headwater_model::Optime;
+
+use super::index::{ChainPosition, SegmentRef, SliceLocation};
+use super::maintain::SegmentBuilder;
+use super::{KeysOf, OplogReader, OplogSlice, OplogStore, keys};
+use crate::objects::{StoreError, unless_immutable};
+
+/// The same oplog in other stores.
+#[async_trait]
+pub trait OtherOplogs: Send + Sync {
+    /// Opens it in each store that answers.
+    async fn open(&self) -> Vec<Arc<OplogStore>>;
+    /// Learns that the slice after this position is damaged.
+    fn note_damage(&self, _after: Optime) {}
+}
+
+/// A reader of another store, which stands in for a damaged object.
+pub(super) struct Detour {
+    reader: Box<OplogReader>,
+    /// The last entry of that object.
+    until: Optime,
+}
+
+impl Detour {
+    /// The next slice; `None` once the damaged object is passed, or the other store fails too.
+    pub async fn next(&mut self) -> Option<OplogSlice> {
+        if self.reader.position() >= self.until {
+            return None;
+        }
+        let slice = self.reader.next_stored().await.ok()??;
+        (slice.header.last <= self.until).then_some(slice)
+    }
+}
+
+impl OplogStore {
+    /// Lets readers turn to other stores where this one is damaged. Checks still see the damage.
+    pub fn with_others(self, others: Arc<dyn OtherOplogs>) -> OplogStore {
+        OplogStore {
+            others: Some(others),
+            ..self
+        }
+    }
+
+    async fn open_others(&self) -> Vec<Arc<OplogStore>> {
+        match &self.others {
+            Some(others) => others.open().await,
+            None => Vec::new(),
+        }
+    }
+
+    pub(super) fn note_damage(&self, after: Optime) {
+        self.others.iter().for_each(|others| others.note_damage(after));
+    }
+
+    /// The slice with the entry after `after` from the first other store that has it. `link` is the checksum before it.
+    pub(super) async fn detour(&self, after: Optime, link: Option<&str>) -> Option<(OplogSlice, Detour)> {
+        let until = self.read_index(|index| index.locate(after)).ok()??.last();
+        for other in self.open_others().await {
+            let mut detour = Detour {
+                reader: Box::new(other.read(after)),
+                until,
+            };
+            let slice = detour.next().await;
+            if let Some(slice) = slice.filter(|slice| link.is_none_or(|link| link == slice.header.previous_slice)) {
+                return Some((slice, detour));
+            }
+        }
+        None
+    }
+
+    /// Stores the object with the entry after `after` again, if it is damaged and other stores have its slices. Returns its key
+    /// then. The caller must hold the replica set's epoch.
+    pub async fn heal(self: &Arc<Self>, after: Optime, keys_of: KeysOf) -> Result<Option<String>, StoreError> {
+        if self.others.is_none() {
+            return Ok(None);
+        }
+        // No merge may free the name of a slice before it is written again.
+        let _one_at_a_time = self.maintaining.lock().await;
+        self.refresh().await?;
+        let healed =
+            match self.read_index(|index| (after >= index.manifest.start.after).then(|| index.locate(after)))? {
+                None => Ok(None),
+                Some(None) => self.heal_end().await,
+                Some(Some(SliceLocation::Segment(segment))) => self.heal_segment(&segment, keys_of).await,
+                Some(Some(SliceLocation::Slice { previous, last, .. })) => self.heal_slices(previous, last).await,
+            };
+        let healed = unless_immutable(healed)?.flatten();
+        self.refresh().await?;
+        Ok(healed)
+    }
+
+    /// Passes the slices between two positions on. Returns whether they are complete, and another store gave one of them.
+    async fn gather(
+        self: &Arc<Self>,
+        previous: Optime,
+        last: Optime,
+        mut each: impl FnMut(OplogSlice),
+    ) -> Result<bool, StoreError> {
+        let (mut reader, mut needed_others) = (self.read(previous), false);
+        while reader.position() < last {
+            let before = reader.position();
+            match reader.next_anywhere().await {
+                Ok(Some(slice)) if slice.header.previous == before && slice.header.last <= last => each(slice),
+                Ok(_) | Err(StoreError::Damaged { .. } | StoreError::Refused { .. }) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+            needed_others |= reader.is_on_detour();
+        }
+        Ok(needed_others)
+    }
+
+    async fn heal_segment(
+        self: &Arc<Self>,
+        segment: &SegmentRef,
+        keys_of: KeysOf,
+    ) -> Result<Option<String>, StoreError> {
+        let start = ChainPosition {
+            after: segment.previous,
+            slice: String::new(),
+        };
+        let mut builder = SegmentBuilder::new(start, segment.keys.map(|_| keys_of));
+        // The index of the segment may be what is damaged.
+        *self.segment.lock() = None;
+        if !self
+            .gather(segment.previous, segment.end.after, |slice| builder.add_slice(slice))
+            .await?
+        {
+            return Ok(None);
+        }
+        let (mut built, bytes) = builder.finish(segment.number);
+        built.follows_gap = segment.follows_gap;
+        // The last checksum proves all slices, since each has that of the one before.
+        if built != *segment {
+            return Ok(None);
+        }
+        let key = self.segment_key(segment);
+        self.objects.put(&key, bytes).await?;
+        Ok(Some(key))
+    }
+
+    /// More than one slice lies between the positions if some are missing.
+    async fn heal_slices(self: &Arc<Self>, previous: Optime, last: Optime) -> Result<Option<String>, StoreError> {
+        let mut frames = Vec::new();
+        let keep = |slice: OplogSlice| frames.push((slice.header.previous, slice.frame, slice.checksum));
+        if !self.gather(previous, last, keep).await? {
+            return Ok(None);
+        }
+        let end = frames.last().map(|(.., checksum)| checksum);
+        if self
+            .open_slice(last)
+            .await
+            .is_ok_and(|next| Some(&next.header.previous_slice) != end)
+        {
+            return Ok(None);
+        }
+        for (previous, frame, _) in frames {
+            self.objects.put(&keys::slice(&self.folder, previous), frame).await?;
+        }
+        Ok(Some(keys::slice(&self.folder, previous)))
+    }
+
+    /// Replaces the unreadable slices after the tip.
+    async fn heal_end(&self) -> Result<Option<String>, StoreError> {
+        let mut healed = None;
+        for other in self.open_others().await {
+            while self.broken_end().is_some() {
+                let tip = self.read_index(|index| index.tip.clone())?;
+                let follows =
+                    |slice: &OplogSlice| slice.header.previous == tip.after && slice.header.previous_slice == tip.slice;
+                let key = keys::slice(&self.folder, tip.after);
+                let slice = other.read(tip.after).next_stored().await.ok().flatten().filter(follows);
+                let Some(slice) = slice.filter(|_| healed.as_ref() != Some(&key)) else {
+                    break;
+                };
+                self.objects.put(&key, slice.frame).await?;
+                healed = Some(key);
+                self.refresh().await?;
+            }
+        }
+        Ok(healed)
+    }
+}

@@ -1,0 +1,97 @@
+//! Small records that change, such as the claim, in a store that may forbid replacing objects.
+//!
+//! A record is replaced in its place where that is allowed. Elsewhere its next revision gets a name of its own: `KEY.1`, `KEY.2`
+//! and so on. The last one counts, and readers find it without a listing, which would be billed like a write.
+
+use bytes::Bytes;
+
+use crate::objects::{Objects, Put, StoreError};
+
+/// Each revision costs every reader a request. A record changes with a recovery, a move or an upgrade, so few exist.
+const REVISIONS_MAX: u32 = 100;
+
+fn name(key: &str, revision: u32) -> String {
+    match revision {
+        0 => key.to_owned(),
+        _ => format!("{key}.{revision}"),
+    }
+}
+
+/// Whether an object is the record `key`, in any revision.
+pub fn is_of(key: &str, object: &str) -> bool {
+    let revision = object.strip_prefix(key);
+    revision.is_some_and(|rest| rest.is_empty() || rest.strip_prefix('.').is_some_and(|n| n.parse::<u32>().is_ok()))
+}
+
+async fn last(objects: &dyn Objects, key: &str) -> Result<Option<(u32, Bytes)>, StoreError> {
+    let mut found = None;
+    for revision in 0..=REVISIONS_MAX {
+        match objects.get(&name(key, revision)).await {
+            Err(StoreError::NotFound(_)) => break,
+            read => found = Some((revision, read?)),
+        }
+    }
+    Ok(found)
+}
+
+/// Reads a record; `None` if there is none.
+pub async fn read(objects: &dyn Objects, key: &str) -> Result<Option<Bytes>, StoreError> {
+    Ok(last(objects, key).await?.map(|(_, bytes)| bytes))
+}
+
+/// Makes a record have these bytes. If it has them, nothing is written, so that needs no free space.
+pub async fn write(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+    // Another round follows a writer that was quicker, or a deleted first revision behind which later ones are left.
+    for _ in 0..REVISIONS_MAX {
+        let revision = match last(objects, key).await {
+            Ok(Some((revision, known))) if known == bytes => return objects.make_durable(&name(key, revision)).await,
+            Ok(Some((revision, _))) => revision,
+            Ok(None) | Err(StoreError::Damaged { .. }) => {
+                objects.put(key, bytes.clone()).await?;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        match objects.put(&name(key, revision), bytes.clone()).await {
+            Err(StoreError::Immutable { .. }) if revision < REVISIONS_MAX => {}
+            put => return put,
+        }
+        if objects.put_new(&name(key, revision + 1), bytes.clone()).await? == Put::Created {
+            return Ok(());
+        }
+    }
+    Err(StoreError::unavailable(key, "other processes keep changing it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::memory::{Fault, MemoryObjects, Method};
+
+    #[tokio::test]
+    async fn the_last_write_counts_whether_or_not_objects_can_be_replaced() {
+        let objects = MemoryObjects::new();
+        let written = async |text: &'static str| {
+            write(&objects, "k", text.into()).await.unwrap();
+            assert_eq!(read(&objects, "k").await.unwrap().unwrap(), text);
+            Vec::from_iter(objects.contents().into_keys())
+        };
+        assert_eq!(read(&objects, "k").await.unwrap(), None);
+        written("a").await;
+        assert_eq!(written("b").await, ["k"]);
+        objects.set_hook(|call| match call.method {
+            Method::Put => Fault::Before(StoreError::Immutable {
+                key: call.key.to_owned(),
+                detail: String::new(),
+            }),
+            _ => Fault::Succeed,
+        });
+        written("c").await;
+        assert_eq!(written("c").await, ["k", "k.1"]);
+        objects.clear_hook();
+        assert_eq!(written("d").await, ["k", "k.1"]);
+        objects.delete("k").await.unwrap();
+        written("e").await;
+        assert!(is_of("k", "k") && is_of("k", "k.12") && !is_of("k", "keys/a") && !is_of("k", "k.x"));
+    }
+}
