@@ -22,6 +22,7 @@ static MEMORY: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod agent;
 pub mod alarm;
 pub mod bit_rot;
+pub mod calendar;
 pub mod chaos;
 pub mod cluster_restores;
 pub mod copy;

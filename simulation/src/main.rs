@@ -97,6 +97,9 @@ struct Flags {
     /// One daemon, all daemons, the store or the copy is set back, or a clone runs beside the cluster
     #[arg(long, group = "story")]
     set_back: bool,
+    /// So many days pass, each with a resync, a change of settings, damage or a failover
+    #[arg(long, group = "story")]
+    days: Option<u32>,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -151,6 +154,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.uploads, Drill::Uploads),
         (flags.failover, Drill::Failover),
         (flags.set_back, Drill::SetBack),
+        (flags.days.is_some(), Drill::Days(flags.days.unwrap_or_default())),
     ];
     Arguments {
         from: seeds.start,
@@ -190,6 +194,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::OptionalActors) => " --optional-actors",
         Some(Drill::Failover) => " --failover",
         Some(Drill::SetBack) => " --set-back",
+        Some(Drill::Days(days)) => &format!(" --days {days}"),
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

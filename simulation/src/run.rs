@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, chaos, cluster_restores, copy, divergence, drill, entropy, failover, members, mutants_active,
-    optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
+    alarm, bit_rot, calendar, chaos, cluster_restores, copy, divergence, drill, entropy, failover, members,
+    mutants_active, optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -66,6 +66,8 @@ pub enum Drill {
     Failover,
     /// See [`set_back`].
     SetBack,
+    /// So many days of [`calendar`].
+    Days(u32),
 }
 
 /// The result of a run.
@@ -172,6 +174,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
+        Some(Drill::Days(_)) => calendar::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -193,6 +196,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
         Some(Drill::Failover) => failover::drill(&world).await,
         Some(Drill::SetBack) => set_back::drill(&world).await,
+        Some(Drill::Days(days)) => calendar::drill(&world, days).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

@@ -1,7 +1,7 @@
 //! Requests of users to a daemon, with the paths and types of `protocol::admin`.
 
 use bytes::Bytes;
-use headwater_model::{DeploymentName, SnapshotId};
+use headwater_model::{DeploymentName, NamespaceFilter, SnapshotId};
 use headwater_protocol::admin::{AddDeployment, At, Destination, RestoreOrder, RestoreRequest};
 use headwater_protocol::copies::ReclaimRequest;
 use headwater_protocol::integrity::{CheckRequest, VerificationRequest};
@@ -30,6 +30,8 @@ pub enum UserRequest {
     ChangeSnapshot(DeploymentName, SnapshotId, SnapshotChange),
     /// Changes the schedule and the retention.
     Schedule(DeploymentName, ScheduleChange),
+    /// Changes the filter.
+    Filter(DeploymentName, NamespaceFilter),
     /// Lists holds.
     Holds(DeploymentName),
     /// Releases a hold.
@@ -78,6 +80,7 @@ impl UserRequest {
             UserRequest::DeleteSnapshot(name, id) => delete(snapshot(name, id)),
             UserRequest::ChangeSnapshot(name, id, change) => post(snapshot(name, id), change),
             UserRequest::Schedule(name, change) => post(one(name, "/schedule"), change),
+            UserRequest::Filter(name, filter) => post(one(name, "/filter"), filter),
             UserRequest::Holds(name) => get(one(name, "/holds")),
             UserRequest::ReleaseHold(name, number) => delete(one(name, &format!("/holds/{number}"))),
             UserRequest::RemoveDeployment(name) => delete(one(name, "")),

@@ -237,6 +237,29 @@ fn a_lost_owner_or_agent_is_followed_within_seconds() {
     none_failed(&all(0..4, drill));
 }
 
+fn days_pass(seeds: std::ops::Range<u64>, days: u32) {
+    let drill = Some(Drill::Days(days));
+    let outcomes = all(seeds, Options { drill, ..SWARM });
+    none_failed(&outcomes);
+    for mark in ["calendar: the store was healed", "calendar: the copy was healed"] {
+        assert!(
+            outcomes.iter().any(|outcome| outcome.summary.marks.contains_key(mark)),
+            "never reached: {mark}"
+        );
+    }
+}
+
+#[test]
+fn every_promise_holds_for_a_month() {
+    days_pass(0..1, 30);
+}
+
+#[test]
+#[ignore = "takes many minutes"]
+fn every_promise_holds_for_a_year() {
+    days_pass(1..3, 365);
+}
+
 #[test]
 fn whatever_is_set_back_or_cloned_no_snapshot_is_deleted_and_a_channel_is_told() {
     let drill = Options {

@@ -73,6 +73,8 @@ pub struct Mongo {
     pub clock: Ts,
     /// The oplog of the primary, with the state after each entry.
     pub oplog: Oplog,
+    /// The collections that a filter has left out of its backup, each from one second up to another.
+    pub excluded: Vec<(String, u32, u32)>,
     /// The members.
     pub members: Vec<Member>,
     /// Which of them is primary.
@@ -123,6 +125,7 @@ impl Mongo {
             role,
             clock: Ts::ZERO,
             oplog: Oplog::default(),
+            excluded: Vec::new(),
             primary: 0,
             term: 1,
             committed: 0,

@@ -71,7 +71,15 @@ impl Restored {
 
 /// Compares an archive with the state of the source at an instant.
 pub fn check(archive: &Bytes, at: Instant, source: &set::Shared) -> Result<Restored, RestoreMismatch> {
-    let wanted = wanted(&set::lock(source), at);
+    let mut wanted = wanted(&set::lock(source), at);
+    // A collection that a filter has left out may be missing, but never wrong.
+    let mut excluded = set::lock(source).excluded.clone();
+    excluded.retain(|(_, from_s, until_s)| (*from_s..=*until_s).contains(&at.ts().seconds()));
+    if let Some(found) = excluded.first().and_then(|_| read(archive).ok()) {
+        wanted.retain(|name, _| {
+            found.contains_key(name) || excluded.iter().all(|(other, ..)| *other != name.to_string())
+        });
+    }
     let differs = |what: String| RestoreMismatch {
         at: at.ts(),
         what: format!("{} {what}", set::lock(source).name),
