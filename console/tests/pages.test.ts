@@ -31,6 +31,7 @@ asAdmin("the stores show how far a second copy reaches", async (user) => {
   await user.page
     .getByRole("row", { name: /shop\/rs0/ })
     .locator("time")
+    .last()
     .waitFor();
 });
 
