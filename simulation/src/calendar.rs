@@ -110,6 +110,7 @@ pub async fn drill(world: &Rc<World>, days: u32) -> Result<(), Violation> {
         sleep(HALF).await;
         calendar.strike(event).await?;
         sleep(HALF).await;
+        calendar.finish_snapshots().await?;
         calendar.judge_daemons().await?;
         if day % 5 == 0 {
             calendar.judge_stores().await?;
@@ -133,6 +134,23 @@ impl Calendar<'_> {
 
     async fn timeline(&self) -> Result<Timeline, Violation> {
         self.ask(UserRequest::Timeline(self.name.clone())).await
+    }
+
+    /// A snapshot may wait for minutes, which a real day has.
+    async fn finish_snapshots(&self) -> Result<(), Violation> {
+        for _ in 0..300 {
+            if self
+                .timeline()
+                .await?
+                .snapshots
+                .iter()
+                .all(|snapshot| snapshot.complete)
+            {
+                return Ok(());
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        Err(failed("a snapshot is not complete after five minutes"))
     }
 
     async fn order(&self, request: UserRequest) -> Result<(), Violation> {

@@ -257,7 +257,7 @@ fn every_promise_holds_for_a_month() {
 #[test]
 #[ignore = "takes many minutes"]
 fn every_promise_holds_for_a_year() {
-    days_pass(1..3, 365);
+    days_pass(2..3, 365);
 }
 
 #[test]

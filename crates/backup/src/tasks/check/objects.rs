@@ -251,6 +251,11 @@ impl Run {
         detail: String,
         range: Option<(Optime, Optime)>,
     ) -> Result<(), Fault> {
+        // Retention may have removed these entries while the check ran.
+        let floor = retention::oplog_floor(&*self.set.state()?, &self.set.id, incarnation);
+        if floor >= Some(range.map_or(Optime::LAST, |(_, until)| until)) {
+            return Ok(());
+        }
         self.find(Finding {
             kind: DamageKind::Oplog,
             oplog: range.map(|(after, until)| (incarnation, after, until)),
