@@ -351,7 +351,11 @@ impl Calendar<'_> {
         let copied = copy::save(self.world, self.copy).await;
         for (of, saved) in [("the store", (Vec::new(), first)), ("the copy", copied)] {
             let timeline = copy::judge(self.world, saved).await?;
-            self.require_promises(of, &timeline.ok_or_else(|| failed(format!("{of} offers nothing")))?)?;
+            let timeline = timeline.ok_or_else(|| failed(format!("{of} offers nothing")))?;
+            self.require_promises(of, &timeline)?;
+            if of == "the store" {
+                self.require_tiers(&timeline)?;
+            }
         }
         Ok(())
     }
