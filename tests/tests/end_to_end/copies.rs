@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::protection::versioned_buckets::with_policy;
 use crate::setup::bank::Bank;
 use crate::setup::shop::{
-    self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
+    self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text, until_catalogued,
 };
 
 pub fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {
@@ -150,6 +150,7 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     until_copied(&first, "0,0", 1).await?;
 
     let own_store = format!("file:{}/store", text(&first.node_folder())?);
+    until_catalogued(&first, &own_store).await?;
 
     // Without the agent, nothing can come from the source.
     first.agent()?.kill()?;

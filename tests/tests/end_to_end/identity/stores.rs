@@ -5,12 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::verification::{position, until_stored};
-use headwater_tests::{Headwater, ReplicaSet, TestEnvironment, until};
+use headwater_tests::{Headwater, ReplicaSet, TestEnvironment};
 use serde_json::Value;
 
 use super::{until_alert, until_protected};
 use crate::copies::{copying, until_copied};
-use crate::setup::shop::{self, ask, change, ends, held, is_restored, protect, recovered, text};
+use crate::setup::shop::{self, ask, change, ends, held, is_restored, protect, recovered, text, until_catalogued};
 
 /// Copies a directory, as a snapshot of its volume would. Nothing may write there meanwhile.
 fn cloned(env: &TestEnvironment, directory: &Path) -> Result<PathBuf> {
@@ -39,15 +39,7 @@ async fn kept_snapshot(headwater: &Headwater, source: &ReplicaSet) -> Result<Str
     change(headwater, source).await?;
     let snapshot = ask(headwater, "snapshot take default --keep --wait").await?;
     let id = snapshot["id"].as_str().context("no id")?;
-    let listing = format!("snapshot list default --store {}", headwater.shared_store());
-    until("the catalog to have the snapshot", || async {
-        let listed = ask(headwater, &listing).await.unwrap_or_default();
-        let mut listed = listed.as_array().into_iter().flatten();
-        Ok(listed
-            .any(|one| one["id"] == id && one["complete"] == true)
-            .then_some(()))
-    })
-    .await?;
+    until_catalogued(headwater, &headwater.shared_store()).await?;
     Ok(format!("snapshot:{id}"))
 }
 
@@ -65,6 +57,7 @@ async fn a_daemon_that_was_set_back_deletes_nothing_and_a_recovery_has_both_hist
     let (source, store) = (shop::source(&env).await?, uri(&env.new_folder("store")?));
     let mut headwater = env.headwater()?.with_store(&store);
     protect(&mut headwater, &source, &[]).await?;
+    until_catalogued(&headwater, &store).await?;
     headwater.daemon()?.kill()?;
     let earlier = cloned(&env, &headwater.node_folder())?;
     headwater.start_daemon().await?;
@@ -123,6 +116,7 @@ async fn a_store_and_a_copy_that_were_set_back_are_used_again_after_the_printed_
     let mut headwater = copying(env.headwater()?, &uri(&vault), "").with_store(&uri(&store));
     protect(&mut headwater, &source, &[]).await?;
     until_copied(&headwater, "0,0", 1).await?;
+    until_catalogued(&headwater, &uri(&store)).await?;
     headwater.daemon()?.kill()?;
     let (earlier_store, earlier_vault) = (cloned(&env, &store)?, cloned(&env, &vault)?);
     headwater.start_daemon().await?;
@@ -151,6 +145,7 @@ async fn a_store_and_a_copy_that_were_set_back_are_used_again_after_the_printed_
         until_stored(&headwater, at).await?;
         ask(&headwater, "snapshot take default --wait").await?;
         until_copied(&headwater, &at.to_string(), 2).await?;
+        until_catalogued(&headwater, &uri(directory)).await?;
         // Each store gets the snapshot back from the other.
         is_restored(
             &env,
@@ -175,6 +170,7 @@ async fn a_drill_takes_a_copy_only_with_force_and_a_command_gives_it_back() -> R
     let mut production = copying(env.headwater()?, &uri(&vault), "").with_store(&uri(&store));
     protect(&mut production, &source, &[]).await?;
     until_copied(&production, "0,0", 1).await?;
+    until_catalogued(&production, &uri(&store)).await?;
     production.daemon()?.freeze()?;
     let clone = cloned(&env, &store)?;
     production.daemon()?.resume()?;
@@ -197,6 +193,7 @@ async fn a_drill_takes_a_copy_only_with_force_and_a_command_gives_it_back() -> R
     std::fs::remove_file(vault.join("cluster"))?;
     let later = (kept_snapshot(&production, &source).await?, held(&source).await?);
     until_copied(&production, "0,0", 2).await?;
+    until_catalogued(&production, &uri(&vault)).await?;
     is_restored(
         &env,
         &production,

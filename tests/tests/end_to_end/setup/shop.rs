@@ -148,6 +148,22 @@ pub async fn encrypting(env: &TestEnvironment) -> Result<Headwater> {
     Ok(headwater.with_env("HEADWATER_ENCRYPTION_MASTER_KEY_FILE", text(&keys)?))
 }
 
+/// Waits until a store alone offers every complete snapshot of the daemon. Its catalog follows each change a moment later, so a
+/// test needs this before it reads or recovers from the store.
+pub async fn until_catalogued(headwater: &Headwater, store: &str) -> Result<()> {
+    let complete = |listed: Value| -> Vec<Value> {
+        let all = listed.as_array().into_iter().flatten();
+        all.filter(|one| one["complete"] == true).map(|one| one["id"].clone()).collect()
+    };
+    until("the catalog to have the snapshots", || async {
+        let wanted = complete(ask(headwater, "snapshot list").await?);
+        let listed = headwater.json(&["snapshot", "list", "--store", store]).await;
+        let found = complete(listed.unwrap_or_default());
+        Ok((!wanted.is_empty() && wanted.iter().all(|id| found.contains(id))).then_some(()))
+    })
+    .await
+}
+
 /// Starts the first daemon of a cluster that is recovered from a store.
 pub async fn recovered(headwater: Headwater, store: &str) -> Result<Headwater> {
     let mut headwater = headwater.with_store(store);
