@@ -56,6 +56,8 @@ pub fn interpret(bytes: &Bytes, entry: &Entry<'_>, effects: &mut Vec<Effect>) ->
         b"dropIdent"
         | b"setMultikeyMetadata"
         | b"initReplicatedFastCount"
+        | b"invalidateAllCollectionMetadata"
+        | b"invalidateAllDatabaseMetadata"
         | b"invalidateCollectionMetadata"
         | b"setAllowChunkOperations"
         | b"updateCollectionMetadata" => {}

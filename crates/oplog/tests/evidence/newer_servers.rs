@@ -225,6 +225,8 @@ fn operations_on_the_servers_own_storage_are_skipped_by_name() {
         "dropIdent",
         "setMultikeyMetadata",
         "initReplicatedFastCount",
+        "invalidateAllCollectionMetadata",
+        "invalidateAllDatabaseMetadata",
         "invalidateCollectionMetadata",
         "setAllowChunkOperations",
         "updateCollectionMetadata",
