@@ -14,6 +14,7 @@ use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
 use headwater_cluster::{Command, Deployment, Level, State, holds};
 use headwater_model::{DeploymentName, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
+use headwater_mongo::lookalikes;
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::objects::tidied;
@@ -63,6 +64,9 @@ impl Deployments {
         }
         headwater_mongo::check(uri)
             .map_err(|fault| Refusal::invalid(format!("the connection string cannot be used: {fault}")))?;
+        if let Some(why) = lookalikes::by_hosts(&source_guard::hosts_of(uri)) {
+            return Err(Refusal::invalid(format!("{why}; {}", lookalikes::FIX)));
+        }
         source_guard::check_uri(uri, &self.ctx.tuning.backing_sets)?;
         Ok(uri.to_owned())
     }

@@ -8,6 +8,7 @@ mod authorities;
 mod certificates;
 mod known;
 mod login;
+pub mod lookalikes;
 mod member;
 pub mod message;
 mod options;
