@@ -147,8 +147,9 @@ pub async fn merged(world: &World, at: usize, wanted: At, must: bool) {
     let oracle = &world.parts.oracle;
     let had_new_initial_sync = world.parts.sets().iter().any(|(id, _)| oracle.had_new_initial_sync(id));
     let may_be_undecided = world.rotten.get() || had_new_initial_sync;
+    // The ranges of a timeline have no instant without its history. A checkpoint may have one, and says so.
+    let must = must && (matches!(wanted, At::Position(_)) || has_history(world, at, instant).await);
     let request = UserRequest::Restore(name, None, wanted);
-    let must = must && has_history(world, at, instant).await;
     let Some(archive) = user_actions::granted(world, at, request, instant, (must, may_be_undecided)).await else {
         return;
     };

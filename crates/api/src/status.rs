@@ -10,7 +10,7 @@ use headwater_actors::node::store_guard::StoreStatus;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
 use headwater_backup::node::{sharding, store_conditions};
-use headwater_backup::restores::{bases, eras, oplog_range, undamaged};
+use headwater_backup::restores::{bases, eras, hidden, oplog_range, undamaged};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
@@ -144,24 +144,30 @@ impl StatusViews {
         name: &DeploymentName,
         ranges: &[TimelineRange],
     ) -> Result<Vec<Range>, Refusal> {
-        let config = headwater_cluster::checkpoints::config_server_set(state, name);
-        let mut all = Vec::new();
-        for of_config in ranges
-            .iter()
-            .filter(|range| Some(&range.replica_set) == config.as_ref())
-        {
-            let range = Restorable {
-                incarnation: of_config.incarnation,
-                from: of_config.range.from.into(),
-                to: of_config.range.to.into(),
-            };
-            let config = self.ownership.to_read(&of_config.replica_set).await?;
-            all.extend(eras::readable_eras(&config, range).await?);
+        let Some(id) = headwater_cluster::checkpoints::config_server_set(state, name) else {
+            return Ok(Vec::new());
+        };
+        let (mut all, mut members) = (Vec::new(), Vec::new());
+        for own in ranges {
+            members.push((own, self.ownership.to_read(&own.replica_set).await?));
         }
-        Ok(eras::whole(&all, |set| {
+        let of_config = || members.iter().filter(|(own, _)| own.replica_set == id);
+        for (own, config) in of_config() {
+            let range = Restorable {
+                incarnation: own.incarnation,
+                from: own.range.from.into(),
+                to: own.range.to.into(),
+            };
+            all.extend(eras::readable_eras(config, range).await?);
+        }
+        let whole = eras::whole(&all, |set| {
             let own = ranges.iter().filter(|range| range.replica_set.set() == set);
             own.map(|range| range.range).collect()
-        }))
+        });
+        match of_config().next() {
+            Some((_, config)) => hidden::offered(whole, config, &members).await,
+            None => Ok(whole),
+        }
     }
 }
 

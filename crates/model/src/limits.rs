@@ -371,6 +371,9 @@ pub const CHUNKS_MAX: usize = 4_000_000;
 pub const CATALOG_STEPS_MAX: usize = 1_000_000;
 /// How far back the begin of a rename or a drop is looked for, in seconds. It waits for locks only, so it is stuck by then.
 pub const CATALOG_HISTORY_S: u32 = 6 * 3600;
+/// How long after the begin of a backup a running rename or drop is expected to take its next step, in seconds. A transaction
+/// that blocks it lasts a minute at most.
+pub const OPERATION_SHOWS_WITHIN_S: u32 = 90;
 /// How far after an incomplete instant a whole one is looked for, in seconds. The user waits while that oplog is read.
 pub const WHOLE_INSTANT_SEARCH_S: u32 = 900;
 /// The instants that this search tries in each direction. A rename has about so many steps on four shards.
@@ -432,6 +435,8 @@ pub const HEAD_STOPS_KEPT: usize = 8;
 pub const RESTORES_RESUMABLE: usize = 8;
 /// Remarks about one restore that are kept, including those on omitted data; the others are only counted…
 pub const RESTORE_REMARKS_KEPT: usize = 16;
+/// …of which omissions leave so many to the other remarks…
+pub const RESTORE_REMARKS_AT_LEAST: usize = 4;
 /// …and the longest of them.
 pub const RESTORE_REMARK_MAX_BYTES: usize = 256;
 /// Checks of one replica set that wait or run.

@@ -29,7 +29,14 @@ type Known = (Key, Vec<Era>);
 
 /// The eras that a node has found. They lie in the past, so they never change.
 #[derive(Clone, Default)]
-pub struct Eras(Arc<Mutex<VecDeque<Known>>>);
+pub struct Eras {
+    eras: Arc<Mutex<VecDeque<Known>>>,
+    /// From when a cluster is restorable after a member's backup began; see `restores/hidden.rs`.
+    resumptions: Arc<Mutex<VecDeque<(Begin, Ts)>>>,
+}
+
+/// The config servers of a cluster, and an instant at which the backup of a member begins.
+type Begin = (ReplicaSetId, Ts);
 
 fn contains(eras: &[Era], at: Ts) -> bool {
     eras.iter().any(|era| era.from <= at && at <= era.to)
@@ -38,7 +45,7 @@ fn contains(eras: &[Era], at: Ts) -> bool {
 impl Eras {
     /// The eras from an instant on, as far as they are known.
     pub fn since(&self, key: &Key, from: Ts) -> Vec<Era> {
-        let all = self.0.lock();
+        let all = self.eras.lock();
         let found = all.iter().find(|(of, eras)| of == key && contains(eras, from));
         let later = found
             .into_iter()
@@ -53,7 +60,7 @@ impl Eras {
 
     /// Keeps eras, joined with the known ones that lead to them.
     pub fn keep(&self, key: Key, mut eras: Vec<Era>) {
-        let mut all = self.0.lock();
+        let mut all = self.eras.lock();
         let Some(first) = eras.first_mut() else { return };
         let leading = all.iter().find(|(of, known)| *of == key && contains(known, first.from));
         let mut joined = leading.map(|(_, known)| known.clone()).unwrap_or_default();
@@ -62,6 +69,19 @@ impl Eras {
         joined.extend(eras);
         all.retain(|(of, known)| *of != key || !known.first().is_some_and(|first| contains(&joined, first.from)));
         all.push_front((key, joined));
+        all.truncate(MOST);
+    }
+
+    /// The first restorable instant after a begin, if it is known.
+    pub fn resumption(&self, key: &Begin) -> Option<Ts> {
+        let all = self.resumptions.lock();
+        all.iter().find(|(of, _)| of == key).map(|(_, at)| *at)
+    }
+
+    /// Keeps that instant.
+    pub fn keep_resumption(&self, key: Begin, at: Ts) {
+        let mut all = self.resumptions.lock();
+        all.push_front((key, at));
         all.truncate(MOST);
     }
 }
@@ -84,6 +104,6 @@ mod tests {
         known.keep(key.clone(), eras(&[(10, 19), (20, 30)]));
         known.keep(key.clone(), eras(&[(25, 39), (40, 50)]));
         assert_eq!(known.since(&key, Ts(15)), eras(&[(15, 19), (20, 39), (40, 50)]));
-        assert_eq!((known.since(&key, Ts(9)), known.0.lock().len()), (vec![], 1));
+        assert_eq!((known.since(&key, Ts(9)), known.eras.lock().len()), (vec![], 1));
     }
 }

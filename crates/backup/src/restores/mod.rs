@@ -5,6 +5,7 @@
 //! - [`mod@plan`]: the plan for one replica set; [`mod@whole`]: for a sharded cluster at one cluster time.
 //! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
 //! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
+//! - [`mod@hidden`]: the instants inside an operation whose begin a backup lacks.
 //! - [`mod@request`]: which collections a request selects; [`mod@kept`]: how the control state stores it.
 //! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
@@ -20,6 +21,7 @@ mod catalog;
 mod damage;
 mod dbpath;
 pub mod eras;
+pub mod hidden;
 mod history;
 mod inventory;
 mod kept;

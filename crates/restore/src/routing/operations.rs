@@ -53,6 +53,11 @@ impl Operation {
         })
     }
 
+    /// What the key of its document tells of an operation.
+    pub fn of_key(key: &DocumentKey) -> Option<Operation> {
+        Operation::of(&definitions::decode(&headwater_head::loss::id_of(key)?).ok()?)
+    }
+
     /// The operations of a shard that need a history. Types that are unknown are among them.
     pub async fn needing_history(shard: &(impl Source + ?Sized)) -> Result<Vec<Operation>, RoutingFault> {
         let mut operations = Vec::new();

@@ -92,6 +92,22 @@ async fn instants_stay_restorable_while_shards_come_and_go() -> Result<()> {
     }
     let (_, latest) = restored(&env, &headwater, "shop", "latest").await?;
     ensure!(counts(&latest) == [("d.c", 9), ("second.c", 5)], "{latest:?}");
+    let store = format!("file:{}/store", headwater.node_folder().display());
+    let count = ["query", "shop", "d.c", "--count", "--store", &store];
+    let (_, newest) = ranges.last().context("no range")?;
+    until(
+        "the store alone to reach beyond the end of the removed shard",
+        || async {
+            let said = headwater.run(count).await?.stderr;
+            let (_, until) = said.split_once("changes up to").unwrap_or_default();
+            let seconds = until
+                .split(['(', ','])
+                .nth(1)
+                .and_then(|seconds| seconds.parse::<u32>().ok());
+            Ok(seconds.filter(|seconds| *seconds >= newest.time))
+        },
+    )
+    .await?;
     let clock = jiff::Timestamp::from_second(alone.time.into())?.to_string();
     let counted = headwater
         .json(&["query", "shop", "d.c", "--at", &clock, "--count"])

@@ -7,7 +7,7 @@ use headwater_tests::bank::restored::{Restored, documents, instant};
 use headwater_tests::{Cluster, TestEnvironment, Transaction, until};
 
 use super::oplogs::Oplogs;
-use super::setup::{counts, fill, protected, restored, servers, shown, spread, stored};
+use super::setup::{counts, fill, protected, restored, servers, shown, spread, stored, whole_cluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_id_on_two_shards_and_an_index_on_one_are_named() -> Result<()> {
@@ -211,5 +211,66 @@ async fn a_time_series_has_all_its_buckets_at_every_step_of_its_drop() -> Result
     }
     found.dedup();
     ensure!(found == [Some(10), None], "{found:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeline_leaves_out_a_rename_that_spans_a_resync() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let cluster = Cluster::start_with(
+        &env,
+        2,
+        servers("8.0").parameter("transactionLifetimeLimitSeconds", 600),
+    )
+    .await?;
+    let mut router = cluster.router().await?;
+    router.create_database("d", "sh0").await?;
+    spread(&mut router, "d.orders").await?;
+    let headwater = protected(&env, &cluster).await?;
+
+    let mut transaction = Transaction::default();
+    let update = doc! { "update": "orders", "updates": [{ "q": { "k": 1 }, "u": { "$set": { "n": 1 } } }] };
+    transaction.run(&mut router, "d.orders", &update).await?;
+    let mut other = cluster.router().await?;
+    let rename = other.admin(doc! { "renameCollection": "d.orders", "to": "d.new" });
+    let meanwhile = async {
+        let on_sh1 = cluster.shard(1).client().database("d");
+        until("sh1 to rename", || async {
+            Ok((on_sh1.list_collection_names().await? == ["new"]).then_some(()))
+        })
+        .await?;
+        headwater
+            .json(&["deployment", "resync", "shop", "--yes", "--wait"])
+            .await?;
+        let inside = router.level().await?;
+        transaction.abort(&mut router).await;
+        Ok(inside)
+    };
+    let ((), inside) = tokio::try_join!(rename, meanwhile)?;
+    stored(&headwater, &mut router).await?;
+    let rejected = headwater
+        .run([
+            "restore",
+            "shop",
+            "--at",
+            &instant(inside),
+            "--to-archive",
+            "-",
+            "--dry-run",
+        ])
+        .await?;
+    ensure!(
+        rejected.code == 8 && rejected.stderr.contains("is incomplete"),
+        "{rejected:?}"
+    );
+    let ranges = whole_cluster(&headwater).await?;
+    ensure!(
+        ranges.iter().all(|(from, to)| inside < *from || *to < inside),
+        "{inside} is in {ranges:?}"
+    );
+    for at in ranges.iter().flat_map(|(from, to)| [from, to]) {
+        let (_, data) = restored(&env, &headwater, "shop", &instant(*at)).await?;
+        ensure!(matches!(counts(&data)[..], [(_, 100)]), "at {at}: {:?}", counts(&data));
+    }
     Ok(())
 }
