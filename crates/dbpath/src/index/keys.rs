@@ -9,7 +9,7 @@ use headwater_oplog::key::hash;
 use headwater_oplog::raw::{self, kind};
 
 use super::sort::Entries;
-use super::spec::{Order, UNKNOWN_FILTER};
+use super::spec::{Field, Opaque, Order, UNKNOWN_FILTER};
 use super::{Doubt, KeyString, Multikey, Pattern};
 
 const END: u8 = 4;
@@ -45,6 +45,36 @@ fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> 
         }
     }
     Ok(Reached::Value(of, value))
+}
+
+/// Like [`follow`], and into each array that has the position that the path names next. A server treats an array without that
+/// position as any other.
+#[inline]
+fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -> Result<Reached<'a>, Doubt> {
+    let mut reached = follow(path, from, of, value)?;
+    while let Reached::Array(array, component) = reached
+        && let Some(position) = path.get(component + 1)
+        && position.bytes().all(|byte| byte.is_ascii_digit())
+        && let Some(member) = raw::find(array, position)?
+    {
+        if member.kind == kind::ARRAY {
+            return Err(Doubt::Definition("a position at which an array holds another array"));
+        }
+        for other in raw::elements(array) {
+            // The name would be ambiguous.
+            if other?
+                .document()
+                .map(|other| raw::find(other, position))
+                .transpose()?
+                .flatten()
+                .is_some()
+            {
+                return Err(Doubt::Malformed);
+            }
+        }
+        reached = follow(path, component + 2, member.kind, member.value)?;
+    }
+    Ok(reached)
 }
 
 /// Collects the entries of one index.
@@ -86,14 +116,34 @@ impl<'a> Generator<'a> {
         {
             return Ok(());
         }
+        if let Some(opaque) = &self.pattern.opaque {
+            return self.require_no_key(opaque, document);
+        }
         self.reached.clear();
         for field in &self.pattern.fields {
-            self.reached.push(follow(&field.path, 0, kind::DOCUMENT, document)?);
+            self.reached
+                .push(follow_positions(&field.path, 0, kind::DOCUMENT, document)?);
         }
         let first = self.keys.entries.count();
         self.expand(0, record_id)?;
         self.keys.entries.remove_repeats_from(first);
         Ok(())
+    }
+
+    /// A server may mark an index as multikey for a document without a key, so no field may meet an array either.
+    fn require_no_key(&self, opaque: &Opaque, document: &[u8]) -> Result<(), Doubt> {
+        let reached = |path: &[String]| follow(path, 0, kind::DOCUMENT, document);
+        let is_missing = |path: &Vec<String>| matches!(reached(path), Ok(Reached::Missing));
+        let is_flat = |field: &Field| matches!(reached(&field.path), Ok(Reached::Missing | Reached::Value(..)));
+        let has_none = opaque
+            .sources
+            .as_ref()
+            .is_some_and(|sources| sources.iter().all(is_missing));
+        if has_none && self.pattern.fields.iter().all(is_flat) {
+            Ok(())
+        } else {
+            Err(opaque.doubt.clone())
+        }
     }
 
     /// Adds an entry for the row that begins at `row`, or for each member of the array in it. Paths through the same array
@@ -119,7 +169,7 @@ impl<'a> Generator<'a> {
                     Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(Doubt::Malformed),
                     Reached::Array(_, component) => {
                         self.keys.multikey[number][component] = 1;
-                        follow(&field.path, component + 1, of, value)?
+                        follow_positions(&field.path, component + 1, of, value)?
                     }
                     ended => ended,
                 };

@@ -47,7 +47,10 @@ impl From<BsonFault> for Doubt {
     }
 }
 
-/// The doubt that the definition of an index raises, whatever the documents are.
+/// The doubt that the definition of an index raises for nearly every document.
 pub fn foreseen_doubt(index: &RawDocument) -> Option<Doubt> {
-    Spec(index).pattern().err()
+    match Spec(index).pattern() {
+        Ok(pattern) => pattern.opaque.map(|opaque| opaque.doubt),
+        Err(doubt) => Some(doubt),
+    }
 }

@@ -26,6 +26,15 @@ pub struct Pattern {
     pub filter: Option<Filter>,
     /// The paths that the filter compares with null. Servers disagree on whether arrays and `undefined` there match.
     pub null_paths: Vec<Vec<String>>,
+    /// Set if only a server computes the keys. The index is written all the same if it is certain to be empty.
+    pub opaque: Option<Opaque>,
+}
+
+/// What is known of an index whose keys are not.
+pub struct Opaque {
+    pub doubt: Doubt,
+    /// A document that has none of these paths has no key. `None` if any document may have one.
+    pub sources: Option<Vec<Vec<String>>>,
 }
 
 pub struct Field {
@@ -82,22 +91,57 @@ impl<'a> Spec<'a> {
     }
 
     pub fn pattern(self) -> Result<Pattern, Doubt> {
-        let fields = self.fields().map(Field::of).collect::<Result<Vec<_>, _>>()?;
+        // Tables of another version have another format, even if they are empty.
         if field(self.0, "v").and_then(|version| version.number()) != Some(2) {
             return Err(Doubt::Definition("a version other than 2"));
         }
+        let fields = self.fields().map(Field::of).collect::<Result<Vec<_>, _>>()?;
         self.flag("unique")?;
-        let filter = field(self.0, "partialFilterExpression");
+        let written = field(self.0, "partialFilterExpression");
+        let filter = written.and_then(|filter| self.filter(filter));
+        let unknown_filter = (written.is_some() && filter.is_none()).then_some(Opaque {
+            doubt: UNKNOWN_FILTER,
+            sources: None,
+        });
         Ok(Pattern {
             fields,
             is_on_id: self.is_on_id(),
             is_sparse: self.flag("sparse")?,
             is_collated: is_collated(self.0),
-            null_paths: filter.map(null_paths).unwrap_or_default(),
-            filter: filter
-                .map(|filter| self.filter(filter).ok_or(UNKNOWN_FILTER))
-                .transpose()?,
+            null_paths: written.map(null_paths).unwrap_or_default(),
+            opaque: self.opaque()?.or(unknown_filter),
+            filter,
         })
+    }
+
+    /// What is known of a text, geospatial or wildcard index.
+    fn opaque(self) -> Result<Option<Opaque>, Doubt> {
+        let kind_of = |field: Element<'a>| field.str().or(is_wildcard(field).then_some("wildcard"));
+        let Some(kind) = self.fields().filter_map(kind_of).find(|kind| *kind != "hashed") else {
+            return Ok(None);
+        };
+        let (doubt, own) = (
+            Doubt::Kind(kind.to_owned()),
+            self.fields().filter(|one| kind_of(*one) == Some(kind)),
+        );
+        // The first version has a key for every document.
+        let is_sparse = field(self.0, "2dsphereIndexVersion").and_then(|version| version.number()) > Some(1);
+        let names: Vec<&[u8]> = match kind {
+            "2d" => own.map(|one| one.name).collect(),
+            "2dsphere" if is_sparse => own.map(|one| one.name).collect(),
+            "text" => field(self.0, "weights")
+                .into_iter()
+                .flat_map(members)
+                .map(|one| one.name)
+                .collect(),
+            "wildcard" if self.fields().count() == 1 => own.filter_map(|one| one.name.strip_suffix(b".$**")).collect(),
+            "2dsphere" | "2dsphere_bucket" | "wildcard" => Vec::new(),
+            _ => return Err(doubt),
+        };
+        let is_limited = !names.is_empty() && names.iter().all(|name| !name.ends_with(b"$**"));
+        let sources = names.into_iter().map(path_of).collect::<Result<Vec<_>, _>>()?;
+        let sources = is_limited.then_some(sources);
+        Ok(Some(Opaque { doubt, sources }))
     }
 
     fn filter(self, filter: Element<'_>) -> Option<Filter> {
@@ -145,23 +189,20 @@ fn number(value: Element<'_>) -> Result<f64, Doubt> {
     }
 }
 
+fn path_of(name: &[u8]) -> Result<Vec<String>, Doubt> {
+    let name = str::from_utf8(name).map_err(|_| Doubt::Definition("a path that is not UTF-8"))?;
+    Ok(name.split('.').map(str::to_owned).collect())
+}
+
 impl Field {
+    /// The order means nothing in an [`Opaque`] index.
     fn of(field: Element<'_>) -> Result<Field, Doubt> {
         let order = match field.str() {
             Some("hashed") => Order::Hashed,
-            Some(other) => return Err(Doubt::Kind(other.to_owned())),
-            None if is_wildcard(field) => return Err(Doubt::Kind("wildcard".to_owned())),
             None if number(field)? < 0.0 => Order::Descending,
-            None => Order::Ascending,
+            _ => Order::Ascending,
         };
-        let path = str::from_utf8(field.name).map_err(|_| Doubt::Definition("a path that is not UTF-8"))?;
-        let path: Vec<String> = path.split('.').map(str::to_owned).collect();
-        if path[1..]
-            .iter()
-            .any(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
-        {
-            return Err(Doubt::Definition("a path with a position in an array"));
-        }
+        let path = path_of(field.name)?;
         Ok(Field { path, order })
     }
 }

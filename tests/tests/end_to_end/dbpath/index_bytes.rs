@@ -24,6 +24,9 @@ const INDEXES: &str = r#"{
         {key: {b: 1}, partialFilterExpression: {a: {$type: 'string'}}},
         {key: {b: 1}, partialFilterExpression: {$or: [{a: {$in: [1, 'a', true, []]}}, {'a.b': {$lte: 'b'}, b: {$gte: {}}}]}},
         {key: {a: 1}, partialFilterExpression: {'a.a': {$lt: 0}}}],
+    positions: [{key: {'a.0': 1}}, {key: {'a.1.b': -1}, sparse: true}, {key: {'a.0': 1, 'a.1': -1}}, {key: {'a.0': 1, 'a.b': 1}},
+        {key: {'a.a.0': 1}}, {key: {'a.0.a.1': 1}}, {key: {a: 1, 'a.2': 1}, sparse: true}, {key: {'a.00': 1}}],
+    keyless: [{key: {'c.d': '2dsphere', n: 1}}, {key: {c: '2d'}}, {key: {c: 'text', d: 'text'}}, {key: {'c.$**': 1}}],
     nulls: [{key: {b: 1}, partialFilterExpression: {'a.a': null}}, {key: {b: 1}, partialFilterExpression: {a: {$in: [null, 3]}}}],
     ids: [{key: {_id: 'hashed'}}],
     clustered: [{key: {a: -1}}, {key: {b: 1}, unique: true, sparse: true}],
@@ -32,6 +35,17 @@ const INDEXES: &str = r#"{
 
 /// Documents with nests in each collection. A server rejects many of them, which takes far longer than an insert.
 const NESTS: usize = 1500;
+
+/// An index on a position is left to the server for these.
+fn has_array_in_array(value: &Bson) -> bool {
+    match value {
+        Bson::Document(fields) => fields.values().any(has_array_in_array),
+        Bson::Array(members) => members
+            .iter()
+            .any(|one| one.as_array().is_some() || has_array_in_array(one)),
+        _ => false,
+    }
+}
 
 /// `flat` further documents have two values that are no nests.
 fn documents(collection: &str, flat: usize, values: &mut Values) -> Vec<Document> {
@@ -57,7 +71,17 @@ fn documents(collection: &str, flat: usize, values: &mut Values) -> Vec<Document
     if collection == "plain" {
         all.extend((0..flat).map(|_| doc! { "a": values.scalar(), "b": values.scalar() }));
     }
-    all.extend((0..NESTS).map(|n| values.object(if collection == "nested" { 4 } else { n % 3 })));
+    all.extend((0..NESTS).map(|n| {
+        values.object(if matches!(collection, "nested" | "positions") {
+            4
+        } else {
+            n % 3
+        })
+    }));
+    if collection == "positions" {
+        all.retain(|document| !document.values().any(has_array_in_array));
+        all.push(doc! { "a": { "0": 1, "1": { "b": [2, 3] } } });
+    }
     for (n, document) in (0..).zip(&mut all) {
         document.insert(
             "_id",
