@@ -5,6 +5,7 @@ mod agent;
 mod alerts;
 mod apply;
 mod archive;
+mod build_indexes;
 mod check;
 mod cluster;
 mod complete;
@@ -24,6 +25,7 @@ mod key;
 mod key_export;
 mod losses;
 mod man_pages;
+mod mongod;
 mod options;
 mod past;
 mod preview;
@@ -157,7 +159,7 @@ enum Command {
     #[command(subcommand)]
     Restores(restores::Restores),
     /// Build the indexes that a restored data directory lacks
-    BuildIndexes(restore::BuildIndexes),
+    BuildIndexes(build_indexes::BuildIndexes),
     /// Move backups to another store, or recover an earlier state of a versioned bucket
     #[command(subcommand)]
     Store(store::Store),

@@ -3,6 +3,8 @@
 mod dbpath;
 mod dbpath_result;
 mod follow;
+mod mongod_conf;
+mod private_build;
 pub mod receive;
 
 use std::ffi::OsString;
@@ -13,9 +15,11 @@ use clap::{ArgGroup, Args};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
+use headwater_model::limits;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreView};
 use headwater_protocol::redact;
+use headwater_restore::search::SEARCH_INDEX;
 use tokio::time::Instant;
 
 use crate::cli::archive::Sink;
@@ -27,7 +31,6 @@ use crate::cli::{complete, snapshot_id, typed};
 use crate::output::{Format, bytes, pairs, seconds, table, warning};
 use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
-pub use dbpath::{BuildIndexes, build_pending, server_failure};
 pub use follow::{ended, follow};
 
 /// How many namespaces of a plan are shown to people; `--output json` has them all.
@@ -41,6 +44,7 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
+  headwater restore shop --at latest --to-dbpath /var/lib/mongodb --mongod-config /etc/mongod.conf --mongod
   headwater restore shop --at 15:25 --to-dir ./dump && mongorestore --bypassDocumentValidation ./dump
   headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive --bypassDocumentValidation
   headwater restore shop --at 2026-11-22T10:33:11Z --to-uri mongodb://spare \\
@@ -193,7 +197,12 @@ impl Restore {
         if let (Some(sink), false) = (&sink, self.dry_run) {
             sink.check()?;
         }
-        let directories = self.dbpath.directories(self.to_dbpath.as_deref())?;
+        let conf = self.dbpath.conf()?;
+        let directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf)?;
+        let subdirectories = directories
+            .as_ref()
+            .map(|all| all.options.subdirectories)
+            .unwrap_or_default();
         self.complete_uris()?;
         // Data would be lost if a restore with --drop guessed the wrong deployment.
         if self.drop && self.source.is_none() {
@@ -206,6 +215,10 @@ impl Restore {
         let plan = plan(client, &source, &request).await?;
         if let Some(directories) = &directories {
             directories.check(&plan)?;
+            self.dbpath.check(&conf, &plan)?;
+        }
+        if let Some(program) = &self.dbpath.mongod {
+            private_build::check(program, &plan).await?;
         }
         if self.dry_run {
             if let Some(why) = &plan.unreachable {
@@ -218,7 +231,7 @@ impl Restore {
         }
         self.confirm(&source, &plan)?;
         let started = start(client, &source, request, &plan).await?;
-        let (mut done, written) = match (&sink, directories) {
+        let (mut done, mut written) = match (&sink, directories) {
             (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
             (_, Some(directories)) => directories.receive(client, &started).await?,
             _ => (follow(client, started.id).await?, Vec::new()),
@@ -226,8 +239,17 @@ impl Restore {
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
         done.plan.server = plan.server;
+        done.plan.search_indexes = plan.search_indexes;
+        if let Some(program) = &self.dbpath.mongod {
+            private_build::complete(program, subdirectories, &mut done, &mut written).await;
+        }
         if self.to_dbpath.is_some() {
-            let result = dbpath_result::Done::new(done, written, &self.dbpath.topology(), &self.at);
+            let servers = dbpath_result::Servers {
+                topology: &self.dbpath.topology(),
+                subdirectories,
+                conf: self.dbpath.mongod_config.as_deref(),
+            };
+            let result = dbpath_result::Done::new(done, written, &servers, &self.at);
             format.print(&result, |result| {
                 self.done_text(&result.restore, began.elapsed()) + &result.text()
             })?;
@@ -359,8 +381,13 @@ impl Restore {
         if let Some(why) = &plan.unreachable {
             facts.push(("waits", format!("{why}; the restore begins when it answers")));
         }
+        let search_indexes = plan
+            .search_indexes
+            .iter()
+            .map(|index| printable(&format!("{} of {}", index.name, index.namespace)));
         let lists = [
             ("accounts", &plan.accounts),
+            ("search index", &search_indexes.collect()),
             ("expires", &plan.expiring),
             ("drops", &plan.dropped),
             ("leaves out", &plan.lost),
@@ -401,6 +428,9 @@ impl Restore {
         }
         for left_out in &done.left_out {
             text.push_str(&format!("left out: {left_out}\n"));
+        }
+        for command in search_commands(done) {
+            text.push_str(&format!("in mongosh: {command}\n"));
         }
         let chosen = match (done.left_out.is_empty(), self.chosen()) {
             (false, all) if all == "everything" => "a part of the backup".to_owned(),
@@ -512,6 +542,22 @@ fn few(names: &[String]) -> String {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
+}
+
+/// The statements that create the search indexes that a restore has left out. A long list of omissions ends with a count, so then
+/// these are all; one that exists already stays as it is.
+pub fn search_commands(done: &RestoreView) -> impl Iterator<Item = &str> {
+    let is_cut = done.left_out.len() >= limits::RESTORE_REMARKS_KEPT - limits::RESTORE_REMARKS_AT_LEAST;
+    let missing = done.plan.search_indexes.iter().filter(move |index| {
+        let name = format!("{SEARCH_INDEX}{} of {}: ", index.name, index.namespace);
+        // A long line is cut too.
+        is_cut
+            || done
+                .left_out
+                .iter()
+                .any(|line| line.starts_with(&name) || name.starts_with(line.as_str()))
+    });
+    missing.map(|index| index.command.as_str())
 }
 
 /// Fails with an exit code of its own if a part is left out.

@@ -148,6 +148,7 @@ pub fn text(view: &RestoreView) -> String {
     facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
     facts.extend(view.remarks.iter().map(|remark| ("note", remark.clone())));
     facts.extend(view.left_out.iter().map(|left_out| ("left out", left_out.clone())));
+    facts.extend(restore::search_commands(view).map(|command| ("in mongosh", command.to_owned())));
     pairs(&facts)
 }
 

@@ -94,3 +94,49 @@ pub fn first_batch(reply: &Document) -> Result<Vec<Document>> {
     let document = |item: &bson::Bson| item.as_document().cloned().context("a result that is no document");
     batch.iter().map(document).collect()
 }
+
+/// Reads a request: its id, and its command. Sequences of documents become arrays of the command.
+pub async fn receive(caller: &mut TcpStream) -> Result<(i32, Document)> {
+    let mut header = [0; 5];
+    for number in &mut header {
+        *number = caller.read_i32_le().await?;
+    }
+    let [length, id, _, kind, flags] = header;
+    ensure!(kind == OP_MSG, "a message of kind {kind}");
+    let mut sections = vec![0; usize::try_from(length)? - size_of_val(&header)];
+    caller.read_exact(&mut sections).await?;
+    // Servers append a checksum.
+    sections.truncate(sections.len() - if flags & 1 == 1 { 4 } else { 0 });
+    let (mut rest, mut command, mut sequences) = (&sections[..], Document::new(), Document::new());
+    while let Some((kind, after)) = rest.split_first() {
+        let length = u32::from_le_bytes(*after.first_chunk().context("a section without a length")?);
+        let section;
+        (section, rest) = after.split_at(length as usize);
+        if *kind == 0 {
+            command = Document::from_reader(section)?;
+            continue;
+        }
+        let name = std::ffi::CStr::from_bytes_until_nul(&section[4..])?.to_str()?;
+        let (mut bytes, mut documents) = (&section[4 + name.len() + 1..], Vec::new());
+        while !bytes.is_empty() {
+            documents.push(Document::from_reader(&mut bytes)?);
+        }
+        sequences.insert(name, documents);
+    }
+    command.extend(sequences);
+    Ok((id, command))
+}
+
+/// Sends the reply to a request.
+pub async fn answer(caller: &mut TcpStream, id: i32, reply: &Document) -> Result<()> {
+    let body = reply.to_vec()?;
+    let header = [
+        i32::try_from(HEADER_BYTES + PREFIX_BYTES + body.len())?,
+        0,
+        id,
+        OP_MSG,
+        0,
+    ]
+    .map(i32::to_le_bytes);
+    Ok(caller.write_all(&[header.as_flattened(), &[0], &body].concat()).await?)
+}

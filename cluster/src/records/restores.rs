@@ -117,8 +117,10 @@ impl Restore {
 /// Truncates both lists and their texts, and adds how many texts are missing. What was left out has priority, since a
 /// user has to act on it.
 pub fn kept_remarks(left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
-    const REMARKS_AT_LEAST: usize = 4;
-    let left_out = some(left_out, limits::RESTORE_REMARKS_KEPT - REMARKS_AT_LEAST);
+    let left_out = some(
+        left_out,
+        limits::RESTORE_REMARKS_KEPT - limits::RESTORE_REMARKS_AT_LEAST,
+    );
     // Each count takes the place of a remark.
     let remarks = some(remarks, limits::RESTORE_REMARKS_KEPT - left_out.len());
     (left_out, remarks)

@@ -159,7 +159,7 @@ struct Answer<'a> {
 impl Answer<'_> {
     async fn definitions(&mut self) -> Result<Ts, Failure> {
         let (before, version) = (self.node.newest(ReadConcern::Local).await?, &self.ctx.server_version);
-        for found in listing::list(&self.node, version).await?.collections.into_values() {
+        for found in listing::list(&self.node, self.ctx).await?.collections.into_values() {
             let Some(indexes) = listing::indexes(&self.node, &found, version).await? else {
                 continue;
             };

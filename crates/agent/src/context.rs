@@ -47,6 +47,8 @@ pub struct StreamContext {
     /// Whether no-ops may wait for later ones. A sharded cluster is restorable only as far as its idlest member, and daemons
     /// before feature level 3 do not tell the agent when a user waits.
     pub may_hold_noops: bool,
+    /// Whether all daemons keep the definitions of search indexes. Older ones would take them for damage.
+    pub sends_search_catalog: bool,
     /// What the poll reports.
     pub status: Status,
     /// Limits how fast the scans of all streams read.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_host::{Backoff, Host};
 use headwater_model::{Incarnation, ReplicaSetId};
+use headwater_mongo::lookalikes;
 use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, Refusal, RefusalKind, StreamFault};
 
 use crate::context::{Status, StreamContext, StreamError};
@@ -115,6 +116,14 @@ impl Stream {
     /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
     async fn open_stream(&mut self) -> Result<(), StreamError> {
         let (source, node, hello) = self.find_source().await?;
+        // What is wrong with a server that rejects this command shows in the following ones.
+        let build = node
+            .command("admin", bson::doc! { "buildInfo": 1 })
+            .await
+            .unwrap_or_default();
+        if let Some(why) = lookalikes::by_hosts(&hello.members).or_else(|| lookalikes::by_build(&build)) {
+            return Err(StreamError::refused(why, lookalikes::FIX));
+        }
         if self.order.member.is_none() && (hello.router || hello.config_server) {
             let Err(end) = self.inspect_cluster(&source).await;
             return Err(end);
@@ -143,6 +152,7 @@ impl Stream {
             sends_leaves: reply.level > 1,
             sends_stretches: reply.level > 2,
             may_hold_noops: reply.level > 2 && self.order.member.is_none(),
+            sends_search_catalog: reply.level > 3,
             status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
             rate: self.rate.clone(),
             filter: reply.filter.clone(),

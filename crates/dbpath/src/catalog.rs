@@ -16,8 +16,11 @@ use crate::seed::{Builds, build_id};
 use crate::table::{Compressor, Finished, Layout, Table, metadata, pack};
 use crate::writer::Site;
 
-/// The file with the indexes that a command has to build: a [`Definition`] for each collection. Servers ignore it.
+/// The file with the indexes that were not written: a [`Definition`] for each collection. Servers ignore it. It also has those
+/// that the members build, since a server forgets all indexes of a build that fails.
 pub const PENDING_INDEXES: &str = "headwater-indexes.bson";
+/// The file with the search and vector indexes, in JSON.
+pub const SEARCH_INDEXES: &str = "headwater-search-indexes.json";
 
 /// The catalog of a directory that is being written.
 pub(crate) struct Catalog<'a> {
@@ -59,10 +62,13 @@ impl<'a> Catalog<'a> {
         let (definition, is_seeded) = (&stored.definition, self.site.directory.seed.is_some());
         // A member of a replica set recovers the other tables from its oplog.
         let is_logged = !is_seeded || definition.namespace.db == "local";
-        let members_can_build = is_seeded && self.builds.has_room(stored.bytes);
+        let members_can_build = is_seeded && !self.site.options.builds_indexes && self.builds.has_room(stored.bytes);
         let (mut listed, mut building, mut pending) = (Vec::new(), Vec::new(), Vec::new());
         for (index, outcome) in definition.indexes.iter().zip(stored.indexes) {
             let spec = Spec(index);
+            if outcome.is_err() && !spec.is_on_id() {
+                pending.push(index.clone());
+            }
             let (table, entry) = match outcome {
                 Ok((table, multikey)) => (table, index_entry(spec, &multikey, true)?),
                 Err(doubt) => match self.leave(definition, spec, &doubt, members_can_build) {
@@ -70,14 +76,11 @@ impl<'a> Catalog<'a> {
                         building.push(spec);
                         let mut entry = index_entry(spec, &spec.without_arrays(), false)?;
                         entry.append(cstr!("buildUUID"), build_id(definition));
-                        let mut empty = Table::create(self.site.claim, &self.site.ident("index"), spec.layout())?;
+                        let mut empty =
+                            Table::create(self.site.claim, &self.site.ident("index", definition), spec.layout())?;
                         (empty.finish()?, entry)
                     }
-                    Builder::Command => {
-                        pending.push(index.clone());
-                        continue;
-                    }
-                    Builder::Start | Builder::Nobody => continue,
+                    Builder::Command | Builder::Start | Builder::Nobody => continue,
                 },
             };
             self.register(&table, is_logged)?;
@@ -150,6 +153,9 @@ impl<'a> Catalog<'a> {
         self.register(&entries, self.site.directory.seed.is_none())?;
         self.register(&sizes.finish()?, true)?;
         self.metadata.flush()?;
+        if let Some(text) = &self.site.directory.search_indexes {
+            claim.create(SEARCH_INDEXES)?.write_all(text.as_bytes())?;
+        }
         claim
             .create("WiredTiger")?
             .write_all(b"WiredTiger\nWiredTiger 11.2.0: (November 10, 2022)\n")?;

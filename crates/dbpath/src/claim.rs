@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rayon::prelude::*;
 
 use crate::error::{Error, Result};
+use crate::subdirectories::Subdirectories;
 
 const STORAGE: &str = "storage.bson";
 const NEXT_STORAGE: &str = "storage.bson.new";
@@ -26,6 +27,8 @@ fn marker() -> Vec<u8> {
 pub struct Claim {
     path: PathBuf,
     files: Mutex<Vec<String>>,
+    /// Each after its parent.
+    subdirectories: Mutex<Vec<PathBuf>>,
     /// Its lock keeps a second restore out.
     _marker: File,
 }
@@ -59,7 +62,7 @@ impl Claim {
         let path: PathBuf = std::path::absolute(path)?.components().collect();
         if let Some(parent) = path.parent().filter(|_| !path.exists()) {
             // The directory appears together with its marker, since a server would start on an empty one.
-            fs::create_dir_all(parent)?;
+            create_directories(parent, &mut Vec::new())?;
             let mut new = tempfile::Builder::new()
                 .prefix(".headwater-")
                 .permissions(Permissions::from_mode(0o700))
@@ -83,6 +86,7 @@ impl Claim {
         Ok(Claim {
             path,
             files: Mutex::default(),
+            subdirectories: Mutex::default(),
             _marker: marker,
         })
     }
@@ -93,6 +97,9 @@ impl Claim {
     }
 
     pub(crate) fn create(&self, name: &str) -> io::Result<File> {
+        if let Some((directory, _)) = name.rsplit_once('/') {
+            create_directories(&self.path.join(directory), &mut self.subdirectories.lock())?;
+        }
         let file = create(&self.path, name)?;
         self.files.lock().push(name.to_owned());
         Ok(file)
@@ -104,15 +111,22 @@ impl Claim {
     }
 
     /// Makes every file durable, and lets servers start.
-    pub fn commit(mut self) -> Result<()> {
-        let options = rawdoc! { "directoryPerDB": false, "directoryForIndexes": false, "groupCollections": false };
+    pub fn commit(mut self, written: Subdirectories) -> Result<()> {
+        let options = rawdoc! {
+            "directoryPerDB": written.per_database, "directoryForIndexes": written.for_indexes, "groupCollections": false,
+        };
         let storage = rawdoc! { "storage": { "engine": "wiredTiger", "options": options } };
         self.create(NEXT_STORAGE)?.write_all(storage.as_bytes())?;
         let files = self.files.get_mut();
         files.par_iter().try_for_each(|name| sync(&self.path.join(name)))?;
+        self.subdirectories
+            .get_mut()
+            .par_iter()
+            .try_for_each(|path| sync(path))?;
         sync(&self.path)?;
         fs::rename(self.path.join(NEXT_STORAGE), self.path.join(STORAGE))?;
         files.clear();
+        self.subdirectories.get_mut().clear();
         Ok(sync(&self.path)?)
     }
 }
@@ -122,6 +136,9 @@ impl Drop for Claim {
         for name in self.files.get_mut() {
             // The marker protects what cannot be removed.
             _ = fs::remove_file(self.path.join(name));
+        }
+        for path in self.subdirectories.get_mut().iter().rev() {
+            _ = fs::remove_dir(path);
         }
     }
 }
@@ -143,6 +160,23 @@ fn create(directory: &Path, name: &str) -> io::Result<File> {
     let path = directory.join(name);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     inherit_owner(&file, directory).map(|()| file)
+}
+
+/// Creates a directory and its missing parents, and adds them to `created`.
+fn create_directories(path: &Path, created: &mut Vec<PathBuf>) -> io::Result<()> {
+    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else {
+        return Ok(());
+    };
+    create_directories(parent, created)?;
+    match fs::create_dir(path) {
+        // The restore of another member may be creating it too.
+        Err(e) if e.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
+        made => {
+            made?;
+            created.push(path.to_owned());
+        }
+    }
+    inherit_owner(&File::open(path)?, parent)
 }
 
 /// Root gives what it creates to the owner of the directory, as whom the server runs.
@@ -169,7 +203,7 @@ mod tests {
         let rejection = || Claim::take(&path).unwrap_err().to_string();
         let first = Claim::take(&path).unwrap();
         assert!(rejection().contains("another restore"));
-        first.create("table").unwrap();
+        first.create("shop/index/table").unwrap();
         assert!(rejection().contains("unfinished restore"));
         fs::write(path.join("theirs"), "kept").unwrap();
         assert!(first.create("theirs").is_err());
@@ -180,8 +214,24 @@ mod tests {
 
         let second = Claim::take(&path).unwrap();
         second.create("table").unwrap();
-        second.commit().unwrap();
+        second.commit(Subdirectories::default()).unwrap();
         assert!(path.join("table").exists() && rejection().contains("not empty"));
         assert!(Claim::check(&path.join("table")).is_err());
+    }
+
+    #[test]
+    fn everything_belongs_to_the_owner_of_the_directory_that_existed() {
+        let parent = tempfile::tempdir().unwrap();
+        // Only root can give it away. Anybody else stays its owner.
+        _ = std::os::unix::fs::chown(parent.path(), Some(4321), Some(4321));
+        let claim = Claim::take(&parent.path().join("new/sh0")).unwrap();
+        claim.create("shop/index/table").unwrap();
+        let (owner, table) = (
+            |path: &Path| fs::metadata(path).unwrap().uid(),
+            claim.path().join("shop/index/table"),
+        );
+        for path in table.ancestors().take_while(|path| *path != parent.path()) {
+            assert_eq!(owner(path), owner(parent.path()), "{path:?}");
+        }
     }
 }

@@ -91,7 +91,7 @@ impl<'a> Collection<'a> {
         Ok(Collection {
             site,
             layout,
-            table: Table::create(site.claim, &site.ident("collection"), layout)?,
+            table: Table::create(site.claim, &site.ident("collection", &definition), layout)?,
             indexes: definition.indexes.iter().map(|spec| index(Spec(spec))).collect(),
             definition,
             waiting: Vec::new(),
@@ -205,7 +205,11 @@ impl<'a> Collection<'a> {
 
     pub fn finish(mut self) -> Result<Stored> {
         self.round()?;
-        let idents: Vec<String> = self.indexes.iter().map(|_| self.site.ident("index")).collect();
+        let idents: Vec<String> = self
+            .indexes
+            .iter()
+            .map(|_| self.site.ident("index", &self.definition))
+            .collect();
         let indexes = (std::mem::take(&mut self.indexes), &self.definition.indexes, idents).into_par_iter();
         // Each merge has its buffers, so not all 64 indexes run at once.
         let indexes = indexes.with_min_len(self.definition.indexes.len().div_ceil(limits::DBPATH_BATCHES_AT_ONCE));

@@ -64,8 +64,9 @@ impl Builds {
             .iter()
             .map(|index| String::from_utf8_lossy(index.name()).into_owned());
         self.memory += bytes.min(BUILD_BYTES);
+        // A member that starts after the commit finishes its own build when it reads that entry.
         self.rows.push(rawdoc! {
-            "_id": build_id(of), "collectionUUID": binary(of.uuid), "commitQuorum": "votingMembers",
+            "_id": build_id(of), "collectionUUID": binary(of.uuid), "commitQuorum": "majority",
             "indexNames": names.collect::<RawArrayBuf>(),
         });
     }

@@ -36,6 +36,9 @@ pub struct Directory {
     /// The term in which that set begins: see [`crate::term_after`]. Daemons before release 0.4.0 send none.
     #[serde(default)]
     pub term: i64,
+    /// The contents of the file [`crate::SEARCH_INDEXES`], if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_indexes: Option<String>,
 }
 
 impl Directory {

@@ -9,19 +9,25 @@ use bytes::Bytes;
 use crate::catalog::Catalog;
 use crate::claim::Claim;
 use crate::collection::Collection;
+use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::report::{Watch, Written};
 use crate::stream::{Batch, Directory, Frame, Reader};
+use crate::subdirectories::Subdirectories;
 use crate::table::Compressor;
 use crate::versions::servers_for;
 
 /// The choices in which the members of a replica set may differ.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// For collections that name none.
     pub compressor: Compressor,
     /// The size of the oplog of a member.
     pub oplog_bytes: u64,
+    /// Where the tables lie.
+    pub subdirectories: Subdirectories,
+    /// Whether the caller has the remaining indexes built before any member starts. All members must agree on this one.
+    pub builds_indexes: bool,
 }
 
 /// What all tables of a directory share.
@@ -35,9 +41,10 @@ pub(crate) struct Site<'a> {
 
 impl Site<'_> {
     /// A new name for a table. A server ends its own names with another number than those that it finds.
-    pub fn ident(&self, kind: &str) -> String {
+    pub fn ident(&self, kind: &str, of: &Definition) -> String {
         let number = self.idents.fetch_add(1, Ordering::Relaxed);
-        format!("{kind}-{number}-{}", self.directory.ts().0)
+        let prefix = self.options.subdirectories.prefix(&of.namespace.db, kind);
+        format!("{prefix}{number}-{}", self.directory.ts().0)
     }
 }
 
@@ -113,7 +120,7 @@ mod tests {
 
     use super::*;
     use crate::stream::{self, Batcher};
-    use crate::{Builder, Definition, Seed};
+    use crate::{Builder, Seed};
 
     /// Writes so many equal collections for a member of a replica set.
     fn written(copies: usize, change: impl Fn(&mut Definition), rows: &[RawDocumentBuf]) -> Result<Written> {
@@ -127,6 +134,7 @@ mod tests {
             at: (1, 1),
             seed: Some(seed),
             term: 0,
+            search_indexes: None,
         })?];
         for copy in 0..copies {
             let mut definition = Definition::generated("shop", &format!("c{copy}"), &[]);
@@ -140,8 +148,8 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let claims = [("rs".to_owned(), Claim::take(directory.path())?)].into();
         let options = Options {
-            compressor: Compressor::Snappy,
             oplog_bytes: 1 << 30,
+            ..Options::default()
         };
         Ok(write(&mut frames.into_iter(), &claims, options, &Watch::default())?.remove(0))
     }
@@ -177,6 +185,39 @@ mod tests {
     }
 
     #[test]
+    fn an_index_that_only_a_server_computes_is_written_while_no_document_can_have_a_key() {
+        let sphere = rawdoc! { "key": { "n": 1, "a.b": "2dsphere" }, "2dsphereIndexVersion": 3 };
+        let text = |field: &str| rawdoc! { "key": { "_fts": "text", "_ftsx": 1 }, "weights": bson::RawDocumentBuf::try_from(&bson::doc! { field: 1 }).unwrap() };
+        for (mut index, row, is_written) in [
+            (sphere.clone(), rawdoc! { "n": 1, "a": { "c": 1 } }, true),
+            (sphere.clone(), rawdoc! { "a": { "b": [1, 2] } }, false),
+            (sphere, rawdoc! { "n": [1, 2] }, false),
+            (
+                rawdoc! { "key": { "a": "2dsphere" }, "2dsphereIndexVersion": 1 },
+                rawdoc! {},
+                false,
+            ),
+            (text("a"), rawdoc! { "b": "word" }, true),
+            (text("a"), rawdoc! { "a": "word" }, false),
+            (text("$**"), rawdoc! { "b": "word" }, false),
+            (rawdoc! { "key": { "a.$**": 1 } }, rawdoc! { "b": 1 }, true),
+            (rawdoc! { "key": { "a.$**": 1, "b": 1 } }, rawdoc! { "b": 1 }, false),
+            (rawdoc! { "key": { "$**": 1 } }, rawdoc! { "b": 1 }, false),
+            (
+                rawdoc! { "key": { "$**": 1 }, "partialFilterExpression": { "b": 2 } },
+                rawdoc! { "b": 1 },
+                true,
+            ),
+        ] {
+            index.append(bson::cstr!("v"), 2);
+            assert_eq!(builders(1, index.clone(), &[]), [], "{index:?}");
+            let mut row = row;
+            row.append(bson::cstr!("_id"), 1);
+            assert_eq!(builders(1, index.clone(), &[row]).is_empty(), is_written, "{index:?}");
+        }
+    }
+
+    #[test]
     fn keys_beyond_the_limit_of_memory_are_left_to_the_server() {
         let index = rawdoc! { "v": 2, "key": { "a": 1, "b": 1 }, "name": "a" };
         let row = rawdoc! { "_id": 1, "a": "x".repeat(60_000), "b": (0..500_000).collect::<bson::RawArrayBuf>() };
@@ -186,7 +227,11 @@ mod tests {
     #[test]
     fn a_command_builds_what_is_too_much_for_the_start_of_a_server() {
         let index = rawdoc! { "v": 2, "key": { "a": "2d" }, "name": "a" };
-        let found = builders(limits::DBPATH_BUILDS_MAX + 1, index, &[]);
+        let found = builders(
+            limits::DBPATH_BUILDS_MAX + 1,
+            index,
+            &[rawdoc! { "_id": 1, "a": [1, 2] }],
+        );
         assert_eq!(
             found[limits::DBPATH_BUILDS_MAX - 1..],
             [Builder::Members, Builder::Command]

@@ -85,5 +85,5 @@ fn documents_of(collection: &Collection) -> u64 {
 /// collection that the head does not have.
 pub fn is_users(namespace: &Namespace) -> bool {
     let is_system = namespace.coll.starts_with("system.") && !namespace.coll.starts_with(BUCKETS);
-    !matches!(namespace.db.as_str(), "admin" | "config" | "local") && !is_system
+    !matches!(namespace.db.as_str(), "admin" | "config" | "local") && !is_system && !namespace.is_internal()
 }

@@ -4,6 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// How the names of the databases begin that MongoDB's own services use.
+const INTERNAL_PREFIX: &str = "__mdb_internal_";
+/// The database of mongot, which serves search and vector indexes.
+const SEARCH_DATABASE: &str = "__mdb_internal_search";
+
 /// `database.collection`, split at the first dot as the server does; collection names may contain dots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Namespace {
@@ -28,10 +33,19 @@ impl Namespace {
         (!db.is_empty() && !coll.is_empty()).then(|| Namespace::new(db, coll))
     }
 
-    /// Whether a backup keeps anything of this database. Not if only its own server can use it: what a server has for
-    /// replication, and since MongoDB 8.0 for search indexes.
+    /// Whether a backup keeps anything of this database. Not if only its own server can use it.
     pub fn is_kept_database(name: &str) -> bool {
-        name != "local" && !name.starts_with("__mdb_internal_")
+        name == SEARCH_DATABASE || name != "local" && !name.starts_with(INTERNAL_PREFIX)
+    }
+
+    /// Whether it is in a database of MongoDB's own services.
+    pub fn is_internal(&self) -> bool {
+        self.db.starts_with(INTERNAL_PREFIX)
+    }
+
+    /// Whether it is the collection in which mongot stores the definitions of search and vector indexes.
+    pub fn is_search_catalog(&self) -> bool {
+        self.db == SEARCH_DATABASE && self.coll == "indexCatalog"
     }
 
     /// Whether no built-in role for users may read it. These collections hold operations in progress, such as the DDL
@@ -52,6 +66,7 @@ impl Namespace {
     pub fn is_kept(&self) -> bool {
         match self.db.as_str() {
             db if !Namespace::is_kept_database(db) => false,
+            SEARCH_DATABASE => self.is_search_catalog(),
             "admin" => !matches!(self.coll.as_str(), "system.keys") && !self.coll.starts_with("system.drop."),
             "config" => {
                 const RUNTIME: [&str; 12] = [
@@ -107,6 +122,7 @@ mod tests {
             ("shop.system.profile", false),
             ("local.oplog.rs", false),
             ("__mdb_internal_search.indexes", false),
+            ("__mdb_internal_search.indexCatalog", true),
             ("admin.system.users", true),
             ("admin.system.keys", false),
             ("config.settings", true),

@@ -52,7 +52,7 @@ impl NamespaceFilter {
 
     /// Whether the documents under this name are backed up.
     pub fn includes(&self, name: &Namespace) -> bool {
-        if self.is_empty() || name.db == "admin" || name.coll == "system.views" {
+        if self.is_empty() || name.db == "admin" || name.coll == "system.views" || name.is_search_catalog() {
             return true;
         }
         if name.db == "config" {
@@ -142,6 +142,7 @@ mod tests {
             ("other.orders", false),
             ("other.system.views", true),
             ("admin.system.users", true),
+            ("__mdb_internal_search.indexCatalog", true),
             ("config.chunks", true),
             ("config.localReshardingOplogBuffer.1.sh0", false),
             ("shop.system.buckets.log", false),

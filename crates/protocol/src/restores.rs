@@ -32,8 +32,8 @@ pub enum Destination {
     /// An archive that the caller reads from `GET /api/v1/restores/{id}/archive`. The command line also uses it for
     /// restores to a directory or a file.
     Archive,
-    /// For a sharded cluster: empty replica sets that become a new cluster. The connection string of each shard by its
-    /// name, and that of the config servers by the name of their replica set.
+    /// For a sharded cluster: empty replica sets that become a new cluster. The connection string of each member,
+    /// by the name of its replica set or of its shard.
     Cluster(BTreeMap<String, String>),
     /// The input of `headwater restore --to-dbpath`, which reads it as an archive is read. Its format is internal.
     Dbpath(Topology),
@@ -82,11 +82,27 @@ pub struct ReplicaSetHosts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterHosts {
-    /// The servers of each shard by its name, and the config servers by the name of their replica set, as `HOST:PORT`.
+    /// The servers of each member, as `HOST:PORT`. A member is named by its replica set, or by its shard.
     pub hosts: BTreeMap<String, Vec<String>>,
+    /// The names of the new replica sets, by these names. Any other set is called as in `hosts`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sets: BTreeMap<String, String>,
     /// The one of these names whose directory is written. Without it, all are.
     #[serde(default)]
     pub only: Option<String>,
+}
+
+impl ClusterHosts {
+    /// The name of the new replica set of a member.
+    pub fn set_of<'a>(&'a self, member: &'a str) -> &'a str {
+        self.sets.get(member).map_or(member, String::as_str)
+    }
+
+    /// The servers of a member as a cluster lists them: `SET/HOST,…`.
+    pub fn address(&self, member: &str) -> String {
+        let hosts = self.hosts.get(member).map(|hosts| hosts.join(","));
+        format!("{}/{}", self.set_of(member), hosts.unwrap_or_default())
+    }
 }
 
 /// A restore to start.
@@ -237,6 +253,9 @@ pub struct RestorePlanView {
     /// Users and roles that are restored, such as `user shop.app`.
     #[serde(default)]
     pub accounts: Vec<String>,
+    /// The search and vector indexes that the target is to have. A restore that was started lists only the first ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub search_indexes: Vec<PlannedSearchIndex>,
     /// Collections that will delete documents by their age at the target, for people.
     #[serde(default)]
     pub expiring: Vec<String>,
@@ -289,6 +308,18 @@ pub struct PlannedNamespace {
     /// Whether `documents` is an estimate, as `bytes` always is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_estimate: bool,
+}
+
+/// A search or vector index.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PlannedSearchIndex {
+    /// Its collection or view at the target.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The statement that creates it in mongosh.
+    pub command: String,
 }
 
 /// The state of a restore.

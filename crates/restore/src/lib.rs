@@ -5,6 +5,8 @@
 //! * [`materialize`]: builds such a source from an image and the oplog after it.
 //! * [`naming`]: what is restored and under which name (pure).
 //! * [`accounts`]: which users and roles are restored; [`expiry`]: which collections delete documents by their age.
+//! * [`search`]: search and vector indexes.
+//! * [`reconcile`]: compares what a target got with the plan (pure).
 //! * [`dump`]: mongodump's directory and archive formats.
 //! * [`dbpath`]: what a data directory gets.
 //! * [`timeseries`]: time-series collections as their users see them (pure).
@@ -24,7 +26,9 @@ pub mod naming;
 pub mod past;
 pub mod plan;
 pub mod rebuild;
+pub mod reconcile;
 pub mod routing;
+pub mod search;
 pub mod skipping;
 pub mod source;
 pub mod timeseries;

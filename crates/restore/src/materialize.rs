@@ -171,8 +171,9 @@ pub enum Extent {
     /// All collections.
     #[default]
     Everything,
-    /// These collections, and those whose documents define something: views, accounts, settings, routing tables. All others are
-    /// only counted, which takes no memory and a fraction of the time; their documents cannot be read.
+    /// These collections, and those whose documents define something: views, accounts, settings, routing tables, search
+    /// indexes. All others are only counted, which takes no memory and a fraction of the time; their documents cannot
+    /// be read.
     Only(BTreeSet<CollectionUuid>),
     /// Like `Only`, and also the collections that have one of these names in the image or when they are created. No collection
     /// is counted, since that reads every block that changed.
@@ -255,7 +256,9 @@ pub async fn materialize(
             head
         }
         Extent::Only(wanted) => {
-            let keep: Keep = Box::new(move |uuid, namespace| wanted.contains(&uuid) || namespace.holds_definitions());
+            let keep: Keep = Box::new(move |uuid, name| {
+                wanted.contains(&uuid) || name.holds_definitions() || name.is_search_catalog()
+            });
             Head::open_part(blocks.clone(), image, keep).await?
         }
         Extent::Named(names, wanted) => {

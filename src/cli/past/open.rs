@@ -1,7 +1,6 @@
 //! `headwater open`: serves a point in time as a read-only MongoDB.
 
 mod mongod;
-mod process;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,24 +1,20 @@
-//! The options of `restore --to-dbpath`, and `headwater build-indexes`, which completes such a restore.
+//! The options of `restore --to-dbpath`.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{Failure, Outcome};
 use headwater_config::quantity;
-use headwater_dbpath::{Claim, Compressor, Options, PENDING_INDEXES};
+use headwater_dbpath::{Claim, Compressor, Options, Subdirectories};
 use headwater_model::written;
-use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, Topology};
-use headwater_restore::dbpath::{check, pending_indexes};
-use headwater_restore::load::{LoadFault, Target, build_indexes};
-use serde_json::json;
+use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, RestorePlanView, Topology};
+use headwater_restore::dbpath::check;
 
+use super::mongod_conf::MongodConf;
 use super::receive::{Directories, failure, free_bytes};
-use crate::cli::past::printable;
-use crate::cli::{typed, uri};
-use crate::output::Format;
+use crate::cli::typed;
 
 /// The bounds within which MongoDB takes a twentieth of the free space for the oplog. The lower one holds for users too.
 const OPLOG_BYTES: (u64, u64) = (990 << 20, 50 << 30);
@@ -36,7 +32,8 @@ pub struct Dbpath {
     /// Members of that replica set; may be repeated
     #[arg(long, value_name = "HOST:PORT", num_args = 1.., requires = "replica_set", conflicts_with = "cluster_member")]
     member: Vec<String>,
-    /// For a new sharded cluster: the servers of each shard and of the config servers. Each gets the directory DIR/MEMBER
+    /// For a new sharded cluster: the servers of each member, which gets the directory DIR/MEMBER. MEMBER is the name of its
+    /// replica set or shard; MEMBER=SET/HOST:PORT,… gives the new set another name
     #[arg(long, value_name = "MEMBER=HOST:PORT,…", value_parser = cluster_member)]
     cluster_member: Vec<(String, String)>,
     /// Write only the directory of this member of the cluster, as DIR itself
@@ -53,6 +50,18 @@ pub struct Dbpath {
     /// Compressor for collections that do not specify one: snappy, zstd or none [default: snappy]
     #[arg(long, value_name = "NAME", value_parser = compressor)]
     compressor: Option<Compressor>,
+    /// For a server with storage.directoryPerDB
+    #[arg(long, alias = "directoryperdb")]
+    directory_per_db: bool,
+    /// For a server with storage.wiredTiger.engineConfig.directoryForIndexes
+    #[arg(long)]
+    directory_for_indexes: bool,
+    /// Fit the directory to this mongod.conf: its subdirectories, compressor and oplog size
+    #[arg(long, alias = "mongod-conf", value_name = "FILE", value_parser = typed::path())]
+    pub mongod_config: Option<PathBuf>,
+    /// Build the remaining indexes with a private mongod, so that the directory is complete [default: the mongod in PATH]
+    #[arg(long, value_name = "PATH", num_args = 0..=1, default_missing_value = "mongod", value_parser = typed::path())]
+    pub mongod: Option<PathBuf>,
     /// Start even if the data would not fit without compression
     #[arg(long)]
     skip_space_check: bool,
@@ -95,8 +104,12 @@ fn hosts(list: &str) -> impl Iterator<Item = String> {
 impl Dbpath {
     /// The servers that start on the directories.
     pub fn topology(&self) -> Topology {
-        let mut members = BTreeMap::<String, Vec<String>>::new();
+        let (mut members, mut sets) = (BTreeMap::<String, Vec<String>>::new(), BTreeMap::new());
         for (name, list) in &self.cluster_member {
+            let (set, list) = list
+                .split_once('/')
+                .map_or((None, list.as_str()), |(set, list)| (Some(set), list));
+            sets.extend(set.map(|set| (name.clone(), written::value(set).to_owned())));
             members.entry(name.clone()).or_default().extend(hosts(list));
         }
         match &self.replica_set {
@@ -107,13 +120,43 @@ impl Dbpath {
             None if members.is_empty() => Topology::Standalone,
             None => Topology::Cluster(ClusterHosts {
                 hosts: members,
+                sets,
                 only: self.only_member.clone(),
             }),
         }
     }
 
+    /// The settings of the server, if the user has named its file.
+    pub fn conf(&self) -> Outcome<MongodConf> {
+        self.mongod_config
+            .as_deref()
+            .map_or_else(|| Ok(MongodConf::default()), MongodConf::read)
+    }
+
+    /// Rejects a plan whose directories a server with these settings would not start on.
+    pub fn check(&self, conf: &MongodConf, plan: &RestorePlanView) -> Outcome {
+        let topology = self.topology();
+        let member = match &topology {
+            Topology::Standalone => Some((None, None)),
+            Topology::ReplicaSet(set) => Some((Some(set.name.as_str()), None)),
+            Topology::Cluster(cluster) => cluster.only.as_deref().map(|only| {
+                let role = if only == plan.replica_set.set() {
+                    "configsvr"
+                } else {
+                    "shardsvr"
+                };
+                (Some(cluster.set_of(only)), Some(role))
+            }),
+        };
+        // One file cannot fit all members of a cluster.
+        match member.and_then(|(set, role)| conf.misfit(set, role)) {
+            Some(why) => Err(Failure::new(Exit::Conflict, why)),
+            None => Ok(()),
+        }
+    }
+
     /// The directories for the path of `--to-dbpath`, if all of them can be written.
-    pub fn directories(&self, root: Option<&Path>) -> Outcome<Option<Directories>> {
+    pub fn directories(&self, root: Option<&Path>, conf: &MongodConf) -> Outcome<Option<Directories>> {
         let root = match root {
             Some(root) => root.to_owned(),
             None if *self == Dbpath::default() => return Ok(None),
@@ -127,23 +170,33 @@ impl Dbpath {
         };
         let topology = self.topology();
         check(&topology).map_err(|why| Failure::new(Exit::Usage, why))?;
-        let paths: BTreeMap<String, PathBuf> = match topology {
+        let paths: BTreeMap<String, PathBuf> = match &topology {
             Topology::Standalone => [(String::new(), root.clone())].into(),
-            Topology::ReplicaSet(ReplicaSetHosts { name, .. })
-            | Topology::Cluster(ClusterHosts { only: Some(name), .. }) => [(name, root.clone())].into(),
-            Topology::Cluster(cluster) => cluster
-                .hosts
-                .keys()
-                .map(|name| (name.clone(), root.join(name)))
-                .collect(),
+            Topology::ReplicaSet(set) => [(set.name.clone(), root.clone())].into(),
+            Topology::Cluster(cluster) => match &cluster.only {
+                Some(only) => [(cluster.set_of(only).to_owned(), root.clone())].into(),
+                None => cluster
+                    .hosts
+                    .keys()
+                    .map(|member| (cluster.set_of(member).to_owned(), root.join(member)))
+                    .collect(),
+            },
         };
         paths
             .values()
             .try_for_each(|path| Claim::check(path).map_err(|e| failure(path, e)))?;
         let usual = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_BYTES.0, OPLOG_BYTES.1);
+        let oplog_bytes = self
+            .oplog_size
+            .or(conf.oplog_bytes.map(|bytes| bytes.min(OPLOG_MAX_BYTES)));
         let options = Options {
-            compressor: self.compressor.unwrap_or_default(),
-            oplog_bytes: self.oplog_size.unwrap_or(usual).next_multiple_of(1 << 20),
+            compressor: self.compressor.or(conf.compressor).unwrap_or_default(),
+            oplog_bytes: oplog_bytes.unwrap_or(usual).next_multiple_of(1 << 20),
+            subdirectories: Subdirectories {
+                per_database: self.directory_per_db || conf.subdirectories.per_database,
+                for_indexes: self.directory_for_indexes || conf.subdirectories.for_indexes,
+            },
+            builds_indexes: self.mongod.is_some(),
         };
         Ok(Some(Directories {
             root,
@@ -152,73 +205,6 @@ impl Dbpath {
             checks_space: !self.skip_space_check,
         }))
     }
-}
-
-/// Build the indexes that a restored data directory lacks.
-#[derive(Clone, Debug, Args)]
-#[command(before_help = "Examples:\n  headwater build-indexes /var/lib/mongodb --to-uri mongodb://localhost:27017\n")]
-pub struct BuildIndexes {
-    /// Directories that `restore --to-dbpath` has written
-    #[arg(value_name = "DIR", required = true, value_parser = typed::path())]
-    directories: Vec<PathBuf>,
-    /// Connection string of the server, replica set or mongos that serves these directories; omit the password to be
-    /// prompted
-    #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
-    #[arg(required_unless_present = "to_uri_file")]
-    to_uri: Option<String>,
-    /// Read --to-uri from this file; - for standard input
-    #[arg(long, value_name = "FILE")]
-    to_uri_file: Option<PathBuf>,
-}
-
-impl BuildIndexes {
-    /// Runs the command.
-    pub async fn run(self, format: Format) -> Outcome {
-        let uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
-        let uri = uri::TARGET.with_password(uri.unwrap_or_default())?;
-        let (target, mut left_out) = (Target::new(&uri, 1).await.map_err(server_failure)?, Vec::new());
-        for directory in &self.directories {
-            left_out.extend(build_pending(directory, &target).await?);
-        }
-        format.print(&json!({ "left_out": left_out }), |_| match left_out.is_empty() {
-            true => "The indexes that were left to this command are built.".to_owned(),
-            false => left_out
-                .iter()
-                .map(|line| format!("left out: {}\n", printable(line)))
-                .collect(),
-        })?;
-        match left_out.len() {
-            0 => Ok(()),
-            count => Err(Failure::new(
-                Exit::Incomplete,
-                format!("the server has rejected {count} of the indexes"),
-            )),
-        }
-    }
-}
-
-/// Builds the indexes that a directory lists, and returns those that the server has rejected.
-pub async fn build_pending(directory: &Path, target: &Target) -> Outcome<Vec<String>> {
-    let path = directory.join(PENDING_INDEXES);
-    let file = match std::fs::read(&path) {
-        Err(e) if e.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Vec::new(),
-        file => file.map_err(|e| {
-            file_fault("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
-        })?,
-    };
-    let chosen = pending_indexes(&file).map_err(|e| Failure::new(Exit::Failed, format!("{}: {e}", path.display())))?;
-    let begins = |name: &str| eprintln!("building indexes of {}", printable(name));
-    build_indexes(&chosen, target, begins).await.map_err(server_failure)
-}
-
-/// The failure of work on a server.
-pub fn server_failure(fault: LoadFault) -> Failure {
-    let exit = match fault {
-        LoadFault::Uri { .. } => Exit::Usage,
-        LoadFault::Unfit { .. } => Exit::Conflict,
-        _ => Exit::Failed,
-    };
-    Failure::new(exit, fault.to_string())
 }
 
 #[cfg(test)]

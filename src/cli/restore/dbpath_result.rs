@@ -1,8 +1,10 @@
 //! The result of `restore --to-dbpath`: what the directories lack, and the commands that follow.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use headwater_dbpath::{Builder, Seed, Written};
+use headwater_dbpath::{Builder, Seed, Subdirectories, Written};
 use headwater_model::Ts;
 use headwater_protocol::admin::{At, RestoreView, Topology};
 use headwater_protocol::redact;
@@ -13,6 +15,8 @@ use crate::output::pairs;
 
 /// The version of ICU in MongoDB's own builds.
 const USUAL_ICU: &str = "57.1";
+/// Where a mongod or mongos listens by default.
+const LOCAL: &str = "mongodb://localhost:27017";
 
 /// A finished restore to data directories.
 #[derive(Serialize)]
@@ -24,8 +28,8 @@ pub struct Done {
     repeat: Vec<String>,
     /// The commands that start the servers, in order.
     start: Vec<Start>,
-    /// The command that builds the missing indexes.
-    build_indexes: Option<String>,
+    /// The command that completes the indexes, and so says that the servers are usable.
+    build_indexes: String,
     warnings: Vec<String>,
 }
 
@@ -36,15 +40,32 @@ struct Start {
     command: String,
 }
 
+/// The servers that start on the directories.
+pub struct Servers<'a> {
+    pub topology: &'a Topology,
+    pub subdirectories: Subdirectories,
+    /// Their `mongod.conf`.
+    pub conf: Option<&'a Path>,
+}
+
 impl Done {
-    pub fn new(mut restore: RestoreView, mut directories: Vec<Written>, topology: &Topology, at: &At) -> Done {
+    pub fn new(mut restore: RestoreView, mut directories: Vec<Written>, servers: &Servers<'_>, at: &At) -> Done {
         directories.sort_by_key(|one| !one.replica_set.as_ref().is_some_and(|set| set.is_config));
         restore.documents_done = directories.iter().map(|one| one.documents).sum();
         restore.bytes_done = directories.iter().map(|one| one.bytes).sum();
-        let is_cluster = matches!(topology, Topology::Cluster(_));
+        let is_cluster = matches!(servers.topology, Topology::Cluster(_));
         let is_merged = !is_cluster && !restore.plan.members.is_empty();
-        let warnings = list_unwritten(&mut restore, &directories, is_merged);
-        let mut start: Vec<Start> = directories.iter().flat_map(|one| starts(one, is_cluster)).collect();
+        let mut warnings = list_unwritten(&mut restore, &directories, is_merged);
+        let paths = Vec::from_iter(directories.iter().map(|one| path(&one.path))).join(" ");
+        if directories
+            .iter()
+            .any(|one| one.path.metadata().is_ok_and(|found| found.uid() == 0))
+        {
+            warnings.push(format!(
+                "only root can open the files; for a server that runs as mongodb: chown -R mongodb: {paths}"
+            ));
+        }
+        let mut start: Vec<Start> = directories.iter().flat_map(|one| starts(one, servers)).collect();
         let at = match at {
             At::Snapshot(id) => format!("snapshot:{id}"),
             _ => Ts::from(restore.plan.at).to_string(),
@@ -53,39 +74,41 @@ impl Done {
             .skip(1)
             .map(|argument| argument.to_string_lossy().into_owned());
         let again = repeated(arguments, &at);
-        let (repeat, uri) = match topology {
-            Topology::Standalone => (Vec::new(), "mongodb://localhost:27017".to_owned()),
+        let again = |directory: &Written| format!("{again} --to-dbpath {}", path(&directory.path));
+        let (repeat, uri): (Vec<String>, String) = match servers.topology {
+            Topology::Standalone => (Vec::new(), LOCAL.to_owned()),
             Topology::ReplicaSet(set) => (
-                Vec::from_iter((set.hosts.len() > 1).then_some(again)),
+                directories.iter().filter(|_| set.hosts.len() > 1).map(again).collect(),
                 format!("mongodb://{}/?replicaSet={}", set.hosts.join(","), set.name),
             ),
             Topology::Cluster(cluster) => {
-                let config = cluster.hosts.get_key_value(restore.plan.replica_set.set());
-                start.extend(config.map(|(name, hosts)| Start {
+                let config = cluster.address(restore.plan.replica_set.set());
+                start.push(Start {
                     host: None,
-                    command: format!("mongos --configdb {}", quoted(&format!("{name}/{}", hosts.join(",")))),
-                }));
-                let repeat = cluster.hosts.keys().map(|name| format!("{again} --only-member {name}"));
-                (repeat.collect(), "mongodb://localhost:27017".to_owned())
+                    command: format!("mongos --configdb {}", quoted(&config)),
+                });
+                let of_member = |member: &String| {
+                    let is_own = |one: &&Written| {
+                        one.replica_set
+                            .as_ref()
+                            .is_some_and(|set| set.name == cluster.set_of(member))
+                    };
+                    // With --only-member, every host has the same path.
+                    let directory = directories.iter().find(is_own).or(directories.first())?;
+                    Some(format!("{} --only-member {member}", again(directory)))
+                };
+                (cluster.hosts.keys().filter_map(of_member).collect(), LOCAL.to_owned())
             }
         };
-        let is_pending = |one: &&Written| {
-            one.unwritten_indexes
-                .iter()
-                .any(|index| index.built_by == Builder::Command)
-        };
-        let pending: Vec<String> = directories.iter().filter(is_pending).map(path).collect();
-        let build = format!(
-            "headwater build-indexes {} --to-uri {}",
-            pending.join(" "),
-            quoted(&uri)
-        );
+        if repeat.iter().any(|command| command.contains("***")) {
+            warnings.push("replace *** with the credentials in the commands for other hosts".to_owned());
+        }
         Done {
             restore,
             directories,
             repeat,
             start,
-            build_indexes: (!pending.is_empty()).then_some(build),
+            build_indexes: format!("headwater build-indexes {paths} --to-uri {}", quoted(&uri)),
             warnings,
         }
     }
@@ -112,7 +135,7 @@ impl Done {
             Some(host) => ("start", format!("{command}  # on {host}")),
             None => ("start", command.clone()),
         }));
-        lines.extend(self.build_indexes.iter().map(|command| ("then", command.clone())));
+        lines.push(("then", self.build_indexes.clone()));
         lines.extend(self.warnings.iter().map(|warning| ("warning", warning.clone())));
         format!("\n\n{}", pairs(&lines))
     }
@@ -127,7 +150,10 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
             Builder::Start => (&mut restore.remarks, "the server builds it during its first start"),
             Builder::Members => (&mut restore.remarks, "the members build it after their start"),
             Builder::Command => (&mut restore.left_out, "`headwater build-indexes` builds it"),
-            Builder::Nobody => (&mut restore.left_out, "remove the duplicates, and create it"),
+            Builder::Nobody => (
+                &mut restore.left_out,
+                "remove the duplicates, and `headwater build-indexes` builds it",
+            ),
         };
         let line = format!("{name}: {}; {fix}", index.reason);
         // Each shard reports it.
@@ -158,12 +184,16 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
     warnings.into_iter().collect()
 }
 
-fn path(directory: &Written) -> String {
-    quoted(&directory.path.to_string_lossy())
+fn path(path: &Path) -> String {
+    quoted(&path.to_string_lossy())
 }
 
-fn starts(directory: &Written, is_cluster: bool) -> Vec<Start> {
-    let command = format!("mongod --dbpath {}", path(directory));
+fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
+    let is_cluster = matches!(servers.topology, Topology::Cluster(_));
+    let mut words = vec![format!("mongod --dbpath {}", path(&directory.path))];
+    words.extend(servers.conf.map(|conf| format!("--config {}", path(conf))));
+    words.extend(servers.subdirectories.arguments().map(str::to_owned));
+    let command = words.join(" ");
     let Some(Seed {
         name,
         members,
@@ -191,7 +221,7 @@ fn starts(directory: &Written, is_cluster: bool) -> Vec<Start> {
     members.iter().map(start).collect()
 }
 
-/// The command with these arguments, for a fixed point in time, and without the choice of a member and without passwords.
+/// The command with these arguments, for a fixed point in time, and without its directory, its member and passwords.
 fn repeated(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
     let mut words = vec!["headwater".to_owned()];
     while let Some(argument) = arguments.next() {
@@ -199,8 +229,8 @@ fn repeated(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
             .split_once('=')
             .map_or((&*argument, None), |(flag, value)| (flag, Some(value)));
         match (flag, value) {
-            ("--at" | "--only-member", None) => _ = arguments.next(),
-            ("--at" | "--only-member", Some(_)) => {}
+            ("--at" | "--only-member" | "--to-dbpath", None) => _ = arguments.next(),
+            ("--at" | "--only-member" | "--to-dbpath", Some(_)) => {}
             _ if argument.contains('@') || argument.to_lowercase().contains("password=") => {
                 words.push(quoted(&redact::text(&argument)))
             }
@@ -217,10 +247,11 @@ mod tests {
     #[test]
     fn the_repeated_command_has_a_fixed_time_and_no_password() {
         let again = |line: &str| repeated(line.split('|').map(str::to_owned), "5,1");
-        let typed = "restore|--at|-15m|--only-member=sh0|--to-dbpath|my data|--store|s3://b/p?region=eu";
+        let typed =
+            "restore|--at|-15m|--only-member=sh0|--to-dbpath|x|--ns-include|my data.*|--store|s3://b/p?region=eu";
         assert_eq!(
             again(typed),
-            "headwater restore --to-dbpath 'my data' --store 's3://b/p?region=eu' --at 5,1"
+            "headwater restore --ns-include 'my data.*' --store 's3://b/p?region=eu' --at 5,1"
         );
         assert!(!again("restore|--at=latest|--store=mongodb://ann:hush@db/backups").contains("hush"));
     }

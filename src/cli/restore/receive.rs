@@ -92,6 +92,12 @@ impl Directories {
     /// Rejects a plan that cannot succeed on this machine.
     pub fn check(&self, plan: &RestorePlanView) -> Outcome {
         servers_for(plan.feature_compatibility.as_deref().unwrap_or("unknown")).map_err(|e| failure(&self.root, e))?;
+        let mut databases = plan.namespaces.iter().filter_map(|one| one.to.split('.').next());
+        if let Some(db) = databases.find(|db| !self.options.subdirectories.allows(db)) {
+            let why =
+                format!("a server with directoryPerDB cannot have a database {db}, since it uses that name itself");
+            return Err(Failure::new(Exit::Conflict, why).help(format!("add --ns-rename '{db}.*=restored.*'")));
+        }
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
         match self.checks_space {
             true => check_space(&self.root, plan).map_err(|failure| failure.help(help)),
@@ -110,7 +116,12 @@ impl Directories {
             Ok((headwater_dbpath::write(pieces, &claims, options, watch)?, claims))
         };
         let (done, (written, claims)) = consume(client, started, &root, write).await?;
-        let committed = blocking(|| claims.into_values().try_for_each(Claim::commit)).await;
+        let committed = blocking(move || {
+            claims
+                .into_values()
+                .try_for_each(|claim| claim.commit(options.subdirectories))
+        })
+        .await;
         committed.map_err(|e| failure(&root, e))?;
         Ok((done, written))
     }

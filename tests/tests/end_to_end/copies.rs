@@ -9,7 +9,8 @@ use serde_json::Value;
 use crate::protection::versioned_buckets::with_policy;
 use crate::setup::bank::Bank;
 use crate::setup::shop::{
-    self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text, until_catalogued,
+    self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered, succeeds, text,
+    until_catalogued,
 };
 
 pub fn copying(headwater: Headwater, uri: &str, options: &str) -> Headwater {

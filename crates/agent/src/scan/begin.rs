@@ -81,7 +81,7 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
             "wait until setFeatureCompatibilityVersion has finished, or run it again to finish it",
         ));
     }
-    let mut listing = listing::list(&node, &ctx.server_version).await?;
+    let mut listing = listing::list(&node, ctx).await?;
     let mut payload = Vec::new();
     let mut count = 0;
     let all: Vec<&listing::FoundCollection> = listing.collections.values().collect();

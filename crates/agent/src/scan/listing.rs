@@ -8,6 +8,7 @@ use headwater_oplog::raw;
 
 use super::remarks::Remarks;
 use super::views;
+use crate::context::StreamContext;
 use crate::source::{Batches, Member, SourceError, uuid};
 
 /// A collection that belongs in a backup.
@@ -96,8 +97,11 @@ impl Listing {
 }
 
 /// Lists everything that belongs in a backup.
-pub async fn list(node: &Member, server_version: &str) -> Result<Listing, SourceError> {
-    list_databases(node, node.databases().await?, server_version).await
+pub async fn list(node: &Member, ctx: &StreamContext) -> Result<Listing, SourceError> {
+    let mut listing = list_databases(node, node.databases().await?, &ctx.server_version).await?;
+    let is_sent = |name: &Namespace| ctx.sends_search_catalog || !name.is_search_catalog();
+    listing.collections.retain(|_, found| is_sent(&found.namespace));
+    Ok(listing)
 }
 
 /// The same for some databases.

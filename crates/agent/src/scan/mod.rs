@@ -85,7 +85,7 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
 /// Lists everything, and waits until no rollback can change it.
 async fn lasting(ctx: &StreamContext, node: &Member) -> Result<Listing, StreamError> {
     let before = node.newest(ReadConcern::Local).await?;
-    let listing = listing::list(node, &ctx.server_version).await?;
+    let listing = listing::list(node, ctx).await?;
     begin::stayed(node, before).await?;
     Ok(listing)
 }

@@ -161,6 +161,7 @@ impl Model {
             sends_leaves: true,
             sends_stretches: true,
             may_hold_noops: false,
+            sends_search_catalog: true,
             status: Status::default(),
             rate: Arc::new(SharedRate::new(None)),
             settings: Arc::new(settings),

@@ -11,7 +11,9 @@ use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::reconcile::{Written, reconcile};
 use headwater_restore::skipping::Skipped;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::dbpath;
@@ -100,11 +102,12 @@ async fn write_archive(
             .0
     } else {
         let (source, version) = source_of(set, id, restore, skipped).await?;
-        let chosen = chosen(&*source, &kept.request).await?;
-        let lists = (chosen.left_out.clone(), chosen.remarks.clone());
-        let chunks = headwater_restore::dump::archive(source, chosen, &version);
+        let chosen = Arc::new(chosen(&*source, &kept.request).await?);
+        let written = Arc::new(Mutex::new(Written::default()));
+        let chunks = headwater_restore::dump::archive(source, chosen.clone(), &version, written.clone());
         forward(set, id, chunks.map_err(Refusal::internal), out).await?;
-        lists
+        let left_out = reconcile(&chosen, &written.lock(), Vec::new());
+        (left_out, chosen.remarks.clone())
     };
     Ok((left_out, [skipped.warnings(), remarks].concat()))
 }

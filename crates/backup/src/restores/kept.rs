@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// How many bytes of names a stored view may list.
 const VIEW_KEPT_BYTES: usize = limits::RESTORE_TEXT_MAX_BYTES / 2;
+/// How many bytes of search indexes it may list, beside these and the request. Escaping may double them.
+const SEARCH_KEPT_BYTES: usize = limits::RESTORE_TEXT_MAX_BYTES / 16;
 
 /// A restore in the control state: the request with its instant fixed, and the plan that the user saw.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,6 +50,11 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     let left_out = view.namespaces.split_off(fits.count());
     view.namespaces_left_out += left_out.len() as u64;
     view.bytes_left_out += left_out.iter().map(|n| n.bytes).sum::<u64>();
+    let mut used = 0;
+    view.search_indexes.retain(|index| {
+        used += index.namespace.len() + index.name.len() + index.command.len();
+        used <= SEARCH_KEPT_BYTES
+    });
     for list in [
         &mut view.accounts,
         &mut view.expiring,
@@ -117,6 +124,7 @@ mod tests {
             namespaces_left_out: 0,
             bytes_left_out: 0,
             accounts: vec!["user shop.app".to_owned(); 1000],
+            search_indexes: Vec::new(),
             expiring: Vec::new(),
             behind: None,
             left_out: Vec::new(),

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use headwater_cluster::{ImageRef, Restore};
 use headwater_model::{Optime, Ts};
+use headwater_mongo::message::is_atlas;
 use headwater_protocol::admin::{At, Destination, PlannedNamespace, RestorePlanView, RestoreRequest};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::redact;
 use headwater_restore::expiry::expiring;
 use headwater_restore::naming::{Chosen, Item, Kind};
 use headwater_restore::plan::{Plan, Wanted};
+use headwater_restore::search::SearchIndex;
 use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
@@ -160,6 +162,9 @@ pub(super) async fn view(
     let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
     let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
     let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
+    let state = first.ctx.control.state();
+    let deployment = state.deployments.get(first.id.deployment());
+    let warnings = warnings.chain(deployment.and_then(|deployment| of_atlas(&deployment.uri)));
     Ok(RestorePlanView {
         replica_set: first.id.clone(),
         incarnation: of_first.incarnation(),
@@ -172,6 +177,7 @@ pub(super) async fn view(
         namespaces_left_out: 0,
         bytes_left_out: 0,
         accounts: chosen.accounts.clone(),
+        search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
         behind: None,
         left_out: chosen.left_out.clone(),
         expiring: expiring(chosen),
@@ -185,6 +191,12 @@ pub(super) async fn view(
         feature_compatibility: None,
         members: Vec::new(),
     })
+}
+
+/// The warning for a source on Atlas, which stores search indexes outside the database.
+fn of_atlas(uri: &str) -> Option<String> {
+    let warning = "the backup has no search and vector indexes of Atlas; create them again at another target";
+    is_atlas(&redact::hosts(uri)).then(|| warning.to_owned())
 }
 
 /// The warning for an instant that is older than a repair.
@@ -244,6 +256,12 @@ mod tests {
     use headwater_restore::plan::Base;
 
     use super::*;
+
+    #[test]
+    fn a_plan_for_atlas_says_that_its_search_indexes_are_missing() {
+        assert!(of_atlas("mongodb+srv://ann:x@shop.ab1cd.mongodb.net/?retryWrites=true").is_some());
+        assert_eq!(of_atlas("mongodb://db1,db2:27018/?appName=shop.mongodb.net"), None);
+    }
 
     #[test]
     fn the_image_of_a_checkpoint_needs_no_oplog_up_to_its_time() {

@@ -3,13 +3,13 @@
 use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::agent::Refusal;
-use headwater_restore::accounts;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
 use headwater_restore::load::Settings;
 use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Accounts, Chosen, Item, Selection, choose};
 use headwater_restore::source::{Source, Views, views};
+use headwater_restore::{accounts, search};
 
 /// Checks a request, and returns its selection of names.
 pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
@@ -19,7 +19,8 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
         .map_err(Refusal::invalid)?
-        .with_settings(request.with_settings);
+        // A new cluster gets its settings with its routing tables.
+        .with_settings(request.with_settings || request.to.new_cluster().is_some());
     Ok(match request.all_users {
         true => selection.with_accounts(Accounts::All),
         false => selection,
@@ -48,6 +49,18 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         .left_out
         .extend(unreadable.map(|view| format!("view {view}: its stored definition is not that of a view")));
     accounts::name(source, &mut chosen).await?;
+    search::choose(source, &mut chosen).await?;
+    let why = match request.to {
+        Destination::Uri(_) => None,
+        Destination::Archive => Some("a dump cannot hold it"),
+        Destination::Cluster(_) => Some("only a mongos can create it"),
+        Destination::Dbpath(_) => Some("`headwater build-indexes` creates it once the server has a mongot"),
+    };
+    let impossible = chosen
+        .search_indexes
+        .iter()
+        .filter_map(|index| Some(format!("{index}: {}", why?)));
+    chosen.left_out.extend(impossible);
     if request.to == Destination::Archive {
         chosen = expressible(chosen);
     }

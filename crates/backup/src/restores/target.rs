@@ -8,6 +8,7 @@ use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::dbpath;
 use headwater_restore::load::{LoadFault, Target, predict_faults, stray_database};
 use headwater_restore::naming::Chosen;
+use headwater_restore::search::SearchIndex;
 
 use super::request::load_settings;
 use crate::base::outlines::Outline;
@@ -76,6 +77,7 @@ impl RestoreTarget {
             foreseen => foreseen.map_err(|e| refusal(&e))?,
         };
         view.dropped = foreseen.dropped.iter().map(ToString::to_string).collect();
+        view.search_indexes = foreseen.search_indexes.iter().map(SearchIndex::planned).collect();
         view.unchecked = foreseen.unchecked;
         view.remarks.extend(foreseen.remarks);
         view.left_out.extend(foreseen.left_out);

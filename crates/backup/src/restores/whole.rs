@@ -10,10 +10,12 @@ use headwater_cluster::Restore;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, Topology};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::dbpath::renamed_sets;
+use headwater_restore::load::source_fcv;
 use headwater_restore::materialize::Extent;
-use headwater_restore::naming::{Item, Kind, UNCOPIED};
+use headwater_restore::naming::{Item, UNCOPIED};
 use headwater_restore::plan::Plan;
-use headwater_restore::rebuild::OldCluster;
+use headwater_restore::rebuild::{OldCluster, unsupported};
 use headwater_restore::routing::catalog::Catalog;
 use headwater_restore::routing::{Merged, Owned, Repeats, Routing};
 use headwater_restore::skipping::Skipped;
@@ -92,6 +94,9 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let (skipped, outlines) = (planner.skipped, planner.opened.into_inner());
     if let Some(targets) = &request.to.new_cluster() {
         check_targets(&catalog.routing, members.config.id.set(), targets)?;
+        if let Some(why) = source_fcv(&*catalog.config).await?.as_deref().and_then(unsupported) {
+            return Err(Refusal::new(RefusalKind::Conflict, why));
+        }
         let (filter, mut all) = (catalog.config.filter(), catalog.collections.iter());
         if let Some((name, _)) =
             all.find(|(name, one)| one.definition.is_partial && name.is_kept() && filter.includes(name))
@@ -102,9 +107,12 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let doubts = doubts(members, &request.at, &catalog);
     // The routing tables are read by now, where a loss is an error.
     catalog.config = as_requested(catalog.config, "", request, &skipped);
-    let share = match only_member(request, members) {
+    let share = match only_member(request) {
         Some(only) => {
-            let shard = Owned::all(&catalog).into_iter().find(|shard| shard.shard() == only);
+            let only = catalog.routing.shard_named(only);
+            let shard = Owned::all(&catalog)
+                .into_iter()
+                .find(|shard| Some(shard.shard()) == only);
             Some(match shard {
                 Some(shard) => namespaces(&chosen(&shard, request).await?),
                 None => Vec::new(),
@@ -112,7 +120,7 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
         }
         None => None,
     };
-    let merged = Merged::new(catalog, Repeats::Unnoticed);
+    let merged = Merged::new(&catalog, Repeats::Unnoticed);
     let chosen = chosen(&merged, request).await?;
     let needed = chosen.items.iter().filter_map(Item::uuid);
     let needed: Vec<_> = needed.filter_map(|uuid| merged.collection(uuid)).collect();
@@ -125,6 +133,9 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     let lost = outlines.iter().map(|(shard, outline)| (&**shard, &outline.lost[..]));
     view.lost = left_out(lost, &chosen, request, &skipped)?;
     view.remarks.splice(..0, doubts);
+    if let Destination::Dbpath(Topology::Cluster(new)) = &request.to {
+        view.remarks.extend(renamed_sets(&catalog.routing, new));
+    }
     if request.to.new_cluster().is_none() {
         view.remarks.extend(needed.iter().flat_map(|one| one.uneven_indexes()));
     }
@@ -153,17 +164,12 @@ pub async fn plan(members: &Members, request: &RestoreRequest) -> Result<Planned
     })
 }
 
-/// The only shard whose documents a request needs, if it writes the data directory of one member.
-fn only_member<'a>(request: &'a RestoreRequest, members: &Members) -> Option<&'a str> {
-    let Destination::Dbpath(Topology::Cluster(cluster)) = &request.to else {
-        return None;
-    };
-    let only = cluster.only.as_deref()?;
-    Some(if only == members.config.id.set() {
-        CONFIG_SHARD
-    } else {
-        only
-    })
+/// The only member whose documents a request needs, if it writes one data directory.
+fn only_member(request: &RestoreRequest) -> Option<&str> {
+    match &request.to {
+        Destination::Dbpath(Topology::Cluster(cluster)) => cluster.only.as_deref(),
+        _ => None,
+    }
 }
 
 /// Refuses a selection for a new cluster, which is always restored whole.
@@ -177,32 +183,31 @@ fn check(request: &RestoreRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks that every member has a target, and every target is a member. A config shard has that of the config servers.
+/// Checks that every member has one target, and every target is a member. A config shard has that of the config servers.
 fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<(), Refusal> {
+    let shards = routing.shards().keys().map(String::as_str);
     let members: Vec<&str> = [config]
         .into_iter()
-        .chain(
-            routing
-                .shards()
-                .keys()
-                .map(String::as_str)
-                .filter(|shard| *shard != CONFIG_SHARD),
-        )
+        .chain(shards.filter(|shard| *shard != CONFIG_SHARD))
         .collect();
-    let missing: Vec<&str> = members.iter().copied().filter(|m| !targets.contains(m)).collect();
-    let unknown: Vec<&str> = targets.iter().copied().filter(|t| !members.contains(t)).collect();
-    let message = match (missing.as_slice(), unknown.as_slice()) {
-        ([], []) => return Ok(()),
-        ([], unknown) => format!(
-            "the cluster had no {} then; its members were {}",
-            unknown.join(", "),
-            members.join(", ")
-        ),
-        (missing, _) => format!(
-            "no target is specified for {}: each of {} needs one",
-            missing.join(", "),
-            members.join(", ")
-        ),
+    let is_for = |target: &str, member: &str| {
+        let shard = routing.shard_named(target).filter(|_| target != config);
+        shard.unwrap_or(target) == member
+    };
+    let count = |member: &str| targets.iter().filter(|target| is_for(target, member)).count();
+    let listed = |names: &[&str], test: &dyn Fn(&str) -> bool| {
+        let found: Vec<&str> = names.iter().copied().filter(|name| test(name)).collect();
+        (!found.is_empty()).then(|| found.join(", "))
+    };
+    let all = members.join(", ");
+    let message = if let Some(missing) = listed(&members, &|member| count(member) == 0) {
+        format!("no target is specified for {missing}: each of {all} needs one")
+    } else if let Some(twice) = listed(&members, &|member| count(member) > 1) {
+        format!("{twice} is specified both by its shard and by its replica set; omit one")
+    } else if let Some(unknown) = listed(targets, &|target| !members.iter().any(|member| is_for(target, member))) {
+        format!("the cluster had no {unknown} then; its members were {all}")
+    } else {
+        return Ok(());
     };
     Err(Refusal::new(RefusalKind::Invalid, message))
 }
@@ -247,7 +252,11 @@ impl Opener for Builder<'_> {
                 *self.version.lock() = config.source_version().to_owned();
                 return Ok(Arc::new(config));
             }
-            (Need::Shard(shard, _), _) if self.only.is_some_and(|only| only != shard) => (shard, Extent::outline()),
+            (Need::Shard(shard, routing), _)
+                if self.only.is_some_and(|only| routing.shard_named(only) != Some(shard)) =>
+            {
+                (shard, Extent::outline())
+            }
             (Need::Shard(shard, _), extent) => (shard, extent.clone()),
             (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, Extent::Only(uuids & wanted)),
             (Need::Earlier(shard, uuids), _) => (shard, Extent::Only(uuids.clone())),
@@ -282,7 +291,7 @@ pub async fn open(
         scratch,
         skipped,
         extent: Extent::Everything,
-        only: only_member(request, &members),
+        only: only_member(request),
         version: Mutex::default(),
     };
     if !selection(request)?.is_everything() {
@@ -296,7 +305,7 @@ pub async fn open(
 impl Opened {
     /// The cluster as its routers would show it, and the version of its servers.
     pub fn merged(self, repeats: Repeats) -> (Arc<dyn Source>, String) {
-        (Arc::new(Merged::new(self.catalog, repeats)), self.version)
+        (Arc::new(Merged::new(&self.catalog, repeats)), self.version)
     }
 
     /// The cluster member by member, to rebuild it as a new one.
@@ -307,23 +316,12 @@ impl Opened {
                 return Err(refused(format!("{name} is incomplete: {why}")));
             }
         }
-        let mut config_chosen = chosen(&*self.catalog.config, request).await?;
-        let is_account = |kind: &Kind| matches!(kind, Kind::Users | Kind::Roles | Kind::AuthSchema);
-        config_chosen.items.retain(|item| is_account(&item.kind));
-        let mut shards = Vec::new();
+        let planned = chosen(&Merged::new(&self.catalog, Repeats::Unnoticed), request).await?;
+        let (of_config, mut shards) = (chosen(&*self.catalog.config, request).await?, Vec::new());
         for shard in Owned::all(&self.catalog) {
-            let mut chosen = chosen(&shard, request).await?;
-            if shard.shard() == CONFIG_SHARD {
-                // Its accounts are those of the config servers.
-                chosen.items.retain(|item| !is_account(&item.kind));
-            }
+            let chosen = chosen(&shard, request).await?;
             shards.push((shard, chosen));
         }
-        let old = OldCluster {
-            catalog: self.catalog,
-            config_chosen,
-            shards,
-        };
-        Ok((old, self.version))
+        Ok((OldCluster::new(self.catalog, planned, of_config, shards), self.version))
     }
 }

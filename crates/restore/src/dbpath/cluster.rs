@@ -11,10 +11,12 @@ use headwater_protocol::agent::Refusal;
 
 use super::Sender;
 use super::contents::{Compatibility, Contents, Documents, id_of, version_row, versions};
-use crate::load::server_settings::{PARAMETERS, rows};
+use super::plan::renamed_sets;
+use crate::load::server_settings::{Acknowledgers, PARAMETERS, rows};
 use crate::rebuild::settle::{CARDINALITY, NO_PLACEMENT_HISTORY};
 use crate::rebuild::tables::{Change, TABLES};
 use crate::rebuild::{OldCluster, identity};
+use crate::reconcile::{Written, reconcile};
 use crate::source::SourceFault;
 
 /// What all directories agree on, also if separate commands write them.
@@ -31,42 +33,55 @@ struct Cluster<'a> {
 impl Sender {
     /// Sends the directories of a cluster. `config` is the name of the config servers' replica set.
     pub async fn cluster(&mut self, old: &OldCluster, config: &str, new: &ClusterHosts) -> Result<(), Refusal> {
-        let address = |set: &str| {
-            format!(
-                "{set}/{}",
-                new.hosts.get(set).map_or(String::new(), |hosts| hosts.join(","))
-            )
+        let routing = &old.catalog.routing;
+        let shard_of = |member: &str| {
+            routing
+                .shard_named(member)
+                .filter(|_| member != config)
+                .unwrap_or(CONFIG_SHARD)
         };
-        let of_shard = |shard: &String| {
-            (
-                shard.clone(),
-                address(if shard == CONFIG_SHARD { config } else { shard }),
-            )
-        };
-        let all: Vec<String> = new.hosts.keys().map(|set| address(set)).collect();
+        let hosts = new
+            .hosts
+            .keys()
+            .map(|member| (shard_of(member).to_owned(), new.address(member)));
+        let shards = new
+            .hosts
+            .iter()
+            .filter(|(member, _)| routing.shards().contains_key(shard_of(member)));
+        let all: Vec<String> = new.hosts.keys().map(|member| new.address(member)).collect();
         let (at, compatibility) = (Ts::from(self.at), Compatibility::of(&*old.catalog.config).await?);
         let cluster = Cluster {
             old,
             at,
             id: ObjectId::from_bytes(derived_id("cluster", format!("{at} {}", all.join(" ")).as_bytes())).into(),
-            config: address(config),
+            config: new.address(config),
             tables: Change::new(
                 &old.catalog,
-                old.catalog.shards.keys().map(of_shard).collect(),
+                hosts.collect(),
                 compatibility.release,
+                shards.map(|(_, hosts)| Acknowledgers::untagged(hosts.len())).collect(),
             ),
             compatibility,
         };
-        for (name, hosts) in &new.hosts {
-            if new.only.as_ref().is_none_or(|only| only == name) {
-                let seed = Seed {
-                    name: name.clone(),
-                    members: hosts.clone(),
-                    is_config: name == config,
-                };
-                self.directory(cluster.member(seed).await?).await?;
+        let (mut written, mut left_out) = (Written::default(), Vec::new());
+        for (member, hosts) in &new.hosts {
+            let seed = Seed {
+                name: new.set_of(member).to_owned(),
+                members: hosts.clone(),
+                is_config: member == config,
+            };
+            // The other members count too, since other commands write their directories from the same plan.
+            let mut contents = cluster.member(shard_of(member), seed).await?;
+            written.join(std::mem::take(&mut contents.written));
+            left_out.append(&mut contents.left_out);
+            if new.only.as_ref().is_none_or(|only| only == member) {
+                self.directory(contents, &old.planned).await?;
             }
         }
+        left_out.extend(cluster.tables.left_out());
+        self.left_out = reconcile(&old.planned, &written, left_out);
+        self.remarks.extend(renamed_sets(routing, new));
+        self.remarks.extend_from_slice(&old.planned.remarks);
         self.remarks.extend(cluster.tables.remarks());
         if cluster.compatibility.release < (8, 3) {
             self.remarks.push(NO_PLACEMENT_HISTORY.to_owned());
@@ -76,14 +91,12 @@ impl Sender {
 }
 
 impl Cluster<'_> {
-    async fn member(&self, seed: Seed) -> Result<Contents<'_>, SourceFault> {
+    async fn member(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceFault> {
         let (catalog, config) = (&self.old.catalog, &*self.old.catalog.config);
-        let shard = if seed.is_config { CONFIG_SHARD } else { &seed.name };
         let mut contents = Contents::new(Some(seed.clone()), &self.compatibility)?;
         if let Some((owned, chosen)) = self.old.shards.iter().find(|(owned, _)| owned.shard() == shard) {
-            contents
-                .add_chosen(owned, chosen, &|series| catalog.routing.is_primary(shard, series))
-                .await?;
+            let has_view = |series: &Namespace| series.db == "admin" || catalog.routing.is_primary(shard, series);
+            contents.add_chosen(owned, chosen, &has_view).await?;
         }
         if !seed.is_config || version_row(config, "shardIdentity").await?.is_some() {
             contents.add_rows(&versions(), [identity(shard, &self.id, &self.config)])?;
@@ -101,7 +114,7 @@ impl Cluster<'_> {
             contents.add_rows(&parameters, [row])?;
         }
         if seed.is_config {
-            contents.add_chosen(config, &self.old.config_chosen, &|_| false).await?;
+            contents.add_chosen(config, &self.old.config_chosen, &|_| true).await?;
             contents.add_rows(
                 &Namespace::new("config", "version"),
                 [doc! { "_id": 1, "clusterId": &self.id }],
@@ -111,6 +124,7 @@ impl Cluster<'_> {
                 if db == "config" && TABLES.contains(&coll.as_str()) {
                     let rows = Documents::Table(self.tables.table(catalog, coll).await?);
                     contents.add(table.namespace.clone(), &table, rows)?;
+                    contents.written.add(&table.namespace);
                 }
             }
         }

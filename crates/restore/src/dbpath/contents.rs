@@ -9,10 +9,11 @@ use headwater_oplog::collection::{SeriesForm, converted};
 
 use crate::definitions;
 use crate::load::features::{Features, Release, release};
-use crate::load::server_settings::{INTERNAL, PARAMETERS, rows, unsatisfiable};
+use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN, INTERNAL, PARAMETERS, rows};
 use crate::load::{compatible, never_expiring};
 use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use crate::rebuild::tables::TableRows;
+use crate::reconcile::Written;
 use crate::source::{PointInTimeCollection, Source, SourceFault};
 
 pub(super) fn versions() -> Namespace {
@@ -65,6 +66,7 @@ pub(super) struct Contents<'a> {
     pub compatibility: &'a Compatibility,
     pub collections: BTreeMap<Namespace, (Definition, Documents<'a>)>,
     pub left_out: Vec<String>,
+    pub written: Written,
 }
 
 fn encoded(of: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceFault> {
@@ -78,6 +80,7 @@ impl<'a> Contents<'a> {
             compatibility,
             collections: BTreeMap::new(),
             left_out: Vec::new(),
+            written: Written::default(),
         };
         contents.add_rows(&versions(), compatibility.row.clone())?;
         Ok(contents)
@@ -142,7 +145,6 @@ impl<'a> Contents<'a> {
         chosen: &'a Chosen,
         has_view: &(dyn Fn(&Namespace) -> bool + Sync),
     ) -> Result<(), SourceFault> {
-        self.left_out.extend_from_slice(&chosen.left_out);
         for item in &chosen.items {
             let (to, views) = (&item.to, Namespace::new(&item.to.db, "system.views"));
             match (&item.kind, &item.data) {
@@ -159,25 +161,20 @@ impl<'a> Contents<'a> {
                         self.add_rows(&views, view_of_series(to, &data.options)?)?;
                     }
                 }
-                (_, None) => {}
+                (_, None) => continue,
             }
+            self.written.add_item(item, chosen);
         }
         Ok(())
     }
 
     /// Adds the settings in a collection of `config`, without those that would stop the new servers.
     pub async fn add_settings(&mut self, source: &dyn Source, name: &Namespace) -> Result<(), SourceFault> {
-        let members = self.seed.as_ref().map_or(1, |seed| seed.members.len());
+        let set = Acknowledgers::untagged(self.seed.as_ref().map_or(1, |seed| seed.members.len()));
+        self.written.add(name);
         for row in rows(source, name).await? {
-            let mode = row
-                .get_document("defaultWriteConcern")
-                .and_then(|concern| concern.get_str("w"))
-                .ok();
-            let undefined = mode.filter(|mode| *mode != "majority").map(|mode| {
-                format!("the new members have no tags for w: {mode}; add them, and run setDefaultRWConcern")
-            });
-            match unsatisfiable(&row, members).or(undefined) {
-                Some(why) => self.left_out.push(format!("default read and write concern: {why}")),
+            match set.unsatisfiable(&row) {
+                Some(why) => self.left_out.push(format!("{DEFAULT_CONCERN}: {why}")),
                 None if INTERNAL.contains(&id_of(&row)) => {}
                 None => self.add_rows(name, [row])?,
             }

@@ -11,7 +11,7 @@ mod send;
 mod server;
 mod spool;
 
-pub use plan::{check, foresee};
+pub use plan::{check, foresee, renamed_sets};
 pub use send::{Frames, Sender, with_pauses};
 pub use server::{create_reader, pending_indexes, queries};
 pub use spool::Spool;

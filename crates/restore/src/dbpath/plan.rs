@@ -5,30 +5,46 @@ use std::net::Ipv6Addr;
 
 use headwater_dbpath::{foreseen_doubt, servers_for};
 use headwater_model::limits::REPLICA_SET_MEMBERS_MAX;
-use headwater_protocol::admin::{RestorePlanView, Topology};
+use headwater_protocol::admin::{ClusterHosts, RestorePlanView, Topology};
 
 use super::contents::Compatibility;
 use crate::definitions;
 use crate::load::index_of;
 use crate::naming::Chosen;
+use crate::routing::Routing;
 use crate::source::{Source, SourceFault};
 
 /// Checks the names and addresses of the new servers, which no server checks before it has the data.
 pub fn check(topology: &Topology) -> Result<(), String> {
     let sets = match topology {
         Topology::Standalone => Vec::new(),
-        Topology::ReplicaSet(set) => vec![(&set.name, &set.hosts)],
+        Topology::ReplicaSet(set) => vec![(set.name.as_str(), &set.hosts)],
         Topology::Cluster(cluster) => match &cluster.only {
             Some(only) if !cluster.hosts.contains_key(only) => {
                 return Err(format!(
                     "{only:?} is not a member with hosts; specify one that has hosts"
                 ));
             }
-            _ => cluster.hosts.iter().collect(),
+            // The name of a member becomes that of a directory.
+            _ if let Some(member) = cluster.hosts.keys().find(|member| !is_name(member)) => {
+                return Err(format!(
+                    "{member:?} is not a valid replica set name; use letters, digits and -_."
+                ));
+            }
+            _ => cluster
+                .hosts
+                .iter()
+                .map(|(member, hosts)| (cluster.set_of(member), hosts))
+                .collect(),
         },
     };
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
     for (name, hosts) in sets {
+        if !names.insert(name) {
+            return Err(format!(
+                "two replica sets would be called {name}; give each its own name"
+            ));
+        }
         if !is_name(name) {
             return Err(format!(
                 "{name:?} is not a valid replica set name; use letters, digits and -_."
@@ -73,6 +89,20 @@ fn is_address(text: &str) -> bool {
         && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
+/// A warning for each replica set that gets the name of its shard in place of its own.
+pub fn renamed_sets<'a>(routing: &'a Routing, new: &'a ClusterHosts) -> impl Iterator<Item = String> {
+    let by_shard = routing
+        .shards()
+        .iter()
+        .filter(|(shard, _)| new.hosts.contains_key(*shard) && !new.sets.contains_key(*shard));
+    by_shard.filter(|(shard, set)| shard != set).map(|(shard, set)| {
+        format!(
+            "the replica set of shard {shard} was called {set}, and will be called {shard}: change replSetName, or write \
+             --cluster-member {set}=… to keep the name"
+        )
+    })
+}
+
 /// Adds to a plan which servers fit, and which indexes they have to build.
 pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePlanView) -> Result<(), SourceFault> {
     let compatibility = Compatibility::of(source).await?.text;
@@ -90,7 +120,10 @@ pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePla
             let doubt = definitions::encode(index).ok().and_then(|index| foreseen_doubt(&index));
             let name = index_of(index, to);
             match doubt {
-                Some(doubt) => view.remarks.push(format!("a server has to build {name}: {doubt}")),
+                _ if data.documents == 0 => {}
+                Some(doubt) => view
+                    .remarks
+                    .push(format!("a server has to build {name}, unless it is empty: {doubt}")),
                 None if index.contains_key("collation") => {
                     view.unchecked
                         .push(format!("whether {name} has text, for which a server has to build it"));

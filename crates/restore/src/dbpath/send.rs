@@ -14,6 +14,7 @@ use headwater_protocol::agent::Refusal;
 use super::contents::{Compatibility, Contents, Documents};
 use crate::accounts::is_given;
 use crate::naming::{Chosen, Item};
+use crate::reconcile::reconcile;
 use crate::source::{Row, Rows, Source, SourceFault};
 
 /// Collections whose first documents are read at once, so that small ones do not each wait for a bucket. A capped one
@@ -38,7 +39,7 @@ pub struct Sender {
     frames: Frames,
     pub(super) at: Position,
     term: i64,
-    left_out: Vec<String>,
+    pub(super) left_out: Vec<String>,
     pub(super) remarks: Vec<String>,
 }
 
@@ -117,16 +118,22 @@ impl Sender {
         let mut contents = Contents::new(seed, &compatibility)?;
         contents.add_chosen(source, chosen, &|_| true).await?;
         self.remarks.extend_from_slice(&chosen.remarks);
-        self.directory(contents).await
+        self.left_out = reconcile(chosen, &contents.written, contents.left_out.clone());
+        self.directory(contents, chosen).await
     }
 
-    pub(super) async fn directory(&mut self, contents: Contents<'_>) -> Result<(), Refusal> {
-        self.left_out.extend(contents.left_out);
+    /// Sends a directory. Each has all search indexes of the plan, since they belong to no member.
+    pub(super) async fn directory(&mut self, contents: Contents<'_>, plan: &Chosen) -> Result<(), Refusal> {
+        let search_indexes = Some(&plan.search_indexes).filter(|all| !all.is_empty());
         let directory = Directory {
             compatibility: contents.compatibility.text.clone(),
             at: (self.at.t, self.at.i),
             seed: contents.seed,
             term: self.term,
+            search_indexes: search_indexes
+                .map(serde_json::to_string)
+                .transpose()
+                .map_err(Refusal::internal)?,
         };
         self.send(stream::directory(&directory).map_err(Refusal::internal)?)
             .await?;

@@ -35,8 +35,17 @@ pub fn pending_indexes(mut file: &[u8]) -> Result<Chosen, Error> {
 /// Creates a user who can read all data and the state of the server, and change nothing. Then the server makes a checkpoint,
 /// so that it can be killed.
 pub async fn create_reader(target: &Target, user: &str, password: &str) -> Result<(), LoadFault> {
-    let command = doc! { "createUser": user, "pwd": password, "roles": ["readAnyDatabase", "clusterMonitor"] };
-    target.run("admin", &command).await?;
+    // mongodump also reads accounts and settings. The role `backup` would allow that, and some writes too.
+    let reads = doc! { "resource": { "anyResource": true }, "actions": ["find", "listCollections", "listIndexes"] };
+    let role =
+        doc! { "createRole": "readEverything", "privileges": [reads], "roles": ["readAnyDatabase", "clusterMonitor"] };
+    target.run("admin", &role).await?;
+    target
+        .run(
+            "admin",
+            &doc! { "createUser": user, "pwd": password, "roles": ["readEverything"] },
+        )
+        .await?;
     target.run("admin", &doc! { "fsync": 1 }).await.map(drop)
 }
 

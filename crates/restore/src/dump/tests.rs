@@ -35,7 +35,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 fn written(held: InMemoryCollections, chosen: Chosen) -> Result<Vec<u8>, DumpFault> {
     run(async {
         let mut out = Vec::new();
-        let mut chunks = std::pin::pin!(archive(Arc::new(held), chosen, "6.0.5"));
+        let mut chunks = std::pin::pin!(archive(Arc::new(held), Arc::new(chosen), "6.0.5", Arc::default()));
         while let Some(chunk) = chunks.next().await {
             out.extend_from_slice(&chunk?);
         }

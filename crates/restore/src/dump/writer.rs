@@ -11,11 +11,13 @@ use futures::channel::mpsc;
 use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt, SinkExt, StreamExt, future};
 use headwater_model::{Namespace, limits};
+use parking_lot::Mutex;
 
 use super::archive::{CRC, EntryType, FORMAT, MAGIC, TERMINATOR};
 use super::{DumpFault, metadata::metadata};
 use crate::accounts::is_given;
 use crate::naming::{Chosen, Item, Kind};
+use crate::reconcile::Written;
 use crate::source::{Rows, Source};
 
 /// Collections that are interleaved.
@@ -28,16 +30,18 @@ const TOOL: &str = concat!("headwater ", env!("CARGO_PKG_VERSION"));
 /// Writes an archive of the chosen items, chunk by chunk. About [`CONCURRENT`] segments of a mebibyte are in memory.
 /// `server_version` is that of the backup's source; tools choose by it how to restore.
 ///
-/// The stream ends with an error if the archive cannot be completed.
+/// The stream ends with an error if the archive cannot be completed. `written` gets each item once its end is in the stream.
 pub fn archive(
     source: Arc<dyn Source>,
-    chosen: Chosen,
+    chosen: Arc<Chosen>,
     server_version: &str,
+    written: Arc<Mutex<Written>>,
 ) -> impl Stream<Item = Result<Bytes, DumpFault>> + Send + 'static {
     let (mut chunks, received) = mpsc::channel(1);
     let server_version = server_version.to_owned();
     let work = async move {
-        if let Err(Ended::Fault(fault)) = write(&*source, &chosen.items, &server_version, &mut chunks).await {
+        let ended = |item: &Item| written.lock().add_item(item, &chosen);
+        if let Err(Ended::Fault(fault)) = write(&*source, &chosen.items, &server_version, &mut chunks, ended).await {
             // If the receiver is gone, there is nothing to report.
             let _ = chunks.send(Err(fault)).await;
         }
@@ -64,7 +68,13 @@ impl From<mpsc::SendError> for Ended {
     }
 }
 
-async fn write(source: &dyn Source, items: &[Item], server_version: &str, out: &mut Chunks) -> Result<(), Ended> {
+async fn write(
+    source: &dyn Source,
+    items: &[Item],
+    server_version: &str,
+    out: &mut Chunks,
+    ended: impl Fn(&Item),
+) -> Result<(), Ended> {
     // The original mongorestore first looks for the schema version of users, and only in what has arrived by then. So accounts
     // come first.
     let (accounts, others): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| is_of_accounts(item));
@@ -77,12 +87,14 @@ async fn write(source: &dyn Source, items: &[Item], server_version: &str, out: &
             out.send(Ok(chunk)).await?;
             part = next;
         }
+        ended(item);
     }
     let (views, with_data): (Vec<_>, Vec<_>) = others.into_iter().partition(|i| matches!(i.kind, Kind::View(_)));
     for view in views {
         let mut chunk = BytesMut::new();
         header(&mut chunk, &view.to, Some(0))?;
         out.send(Ok(chunk.freeze())).await?;
+        ended(view);
     }
     let mut waiting = with_data.into_iter();
     let mut under_way = FuturesUnordered::new();
@@ -95,7 +107,10 @@ async fn write(source: &dyn Source, items: &[Item], server_version: &str, out: &
         out.send(Ok(chunk)).await?;
         if !part.ended {
             under_way.push(next_segment(part));
-        } else if let Some(item) = waiting.next() {
+            continue;
+        }
+        ended(part.item);
+        if let Some(item) = waiting.next() {
             let part = Part::open(source, item).await?;
             under_way.push(next_segment(part));
         }

@@ -166,8 +166,8 @@ pub(super) fn with_uuid(item: &Item, making: &CreatePlan, features: Features) ->
         .indexes
         .iter()
         .find(|index| index.get_str("name").is_ok_and(|name| name == "_id_"));
-    if let Some(on_id) = on_id {
-        // `applyOps` does not create the index on `_id` by itself.
+    if let Some(on_id) = on_id.filter(|_| !data.is_clustered()) {
+        // `applyOps` does not create the index on `_id` by itself, except a clustered one.
         create.insert("idIndex", compatible(on_id));
     }
     let uuid = Uuid::from_bytes(data.uuid.0);

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use headwater_model::Namespace;
 use serde::{Deserialize, Serialize};
 
+use crate::search::SearchIndex;
+
 /// How far one collection is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -66,6 +68,9 @@ pub struct Cursor {
     /// What the target refused, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     left_out: BTreeMap<String, String>,
+    /// The search indexes that the target had on the collections that are replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) search_indexes: Vec<SearchIndex>,
     /// The cursors of the shards, if a new sharded cluster is created.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     shards: BTreeMap<String, Cursor>,

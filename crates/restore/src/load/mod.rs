@@ -9,6 +9,7 @@
 //! 4. Each collection is counted before its indexes are built and its expiry is switched on: a TTL index or `expireAfterSeconds`
 //!    makes the server delete old documents within a minute, as it would have at the source.
 //! 5. Its definitions are verified, and only then it replaces the collection that the target has.
+//!    Its search indexes follow at once.
 //! 6. Views follow; settings, users and roles come last, so that no application works on half a database.
 //!
 //! A fault of one collection costs only that one: the others are completed, and the error lists the state of each.
@@ -38,6 +39,7 @@ mod progress;
 mod replace;
 mod rights;
 mod schedule;
+mod search_indexes;
 mod server;
 pub(crate) mod server_settings;
 pub(crate) mod target;
@@ -53,6 +55,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::naming::{Chosen, Item, Kind};
+use crate::reconcile::{Written, reconcile};
 use crate::source::Source;
 
 pub use address::stray_database;
@@ -60,6 +63,8 @@ pub use cursor::{Cursor, Stage};
 pub use fault::LoadFault;
 pub use pending_indexes::build_indexes;
 pub use preflight::{PredictedFault, predict_faults};
+pub use prepare::source_fcv;
+pub use search_indexes::create_search_index;
 pub use server::Server;
 pub use target::{OnBlocked, Target};
 
@@ -67,9 +72,10 @@ use create::CreatePlan;
 pub(crate) use create::{compatible, index_of, never_expiring, widened};
 use features::Features;
 use outcomes::Outcomes;
-use prepare::{Survey, free_bytes, needs_a_name};
+use prepare::{Survey, databases, free_bytes, names_in, needs_a_name};
 use progress::ProgressStore;
 use schedule::{Round, Schedule, schedule};
+use search_indexes::{Endangered, SearchIndexes};
 
 /// A server keeps the files of a dropped collection for snapshot reads, five minutes by default, and until its next checkpoint.
 const FILES_GO_WITHIN: Duration = Duration::from_secs(6 * 60);
@@ -162,6 +168,8 @@ pub struct Loaded {
     pub remarks: Vec<String>,
     /// What could not be restored, each as `what: why`. Everything else was restored.
     pub left_out: Vec<String>,
+    /// What the target has of the plan.
+    pub written: Written,
 }
 
 /// One restored and verified collection.
@@ -194,7 +202,15 @@ pub async fn load(
     let Schedule {
         items, rounds, groups, ..
     } = schedule(chosen, &survey, settings, &cursor);
-    let outcomes = Outcomes::default();
+    let mut remarks = Vec::from_iter(chosen.remarks.iter().cloned().chain(survey.staying(chosen)));
+    if !resumed {
+        let own = Endangered::at(target, &survey, chosen, settings).await?;
+        remarks.extend(own.doubt().map(|doubt| format!("it is not known {doubt}")));
+        cursor.search_indexes = own.indexes;
+    }
+    let (wanted, of_search) = search_indexes::wanted(&cursor.search_indexes, chosen);
+    remarks.extend(of_search);
+    let (mut search, outcomes) = (SearchIndexes::new(wanted), Outcomes::default());
     for (item, making) in items.iter().filter(|(item, _)| needs_a_name(item)) {
         if !survey.has(item) {
             outcomes.record_absence(&item.to);
@@ -217,7 +233,7 @@ pub async fn load(
         items,
     };
     load.ledger.persist().await?;
-    load.collections(&rounds, &groups).await?;
+    load.collections(&rounds, &groups, &mut search).await?;
     let views = load
         .items
         .iter()
@@ -228,6 +244,7 @@ pub async fn load(
         load.each(&[at], Step::Indexes, |item, making| load.view(item, making))
             .await?;
     }
+    load.search_indexes(&mut search, true).await?;
     if load.outcomes.first().is_none() {
         let done = async {
             load.server_settings().await?;
@@ -235,10 +252,7 @@ pub async fn load(
         };
         load.isolate(None, Step::Indexes, done.await)?;
     }
-    let remarks = chosen.remarks.iter().cloned().chain(survey.staying(chosen));
-    let mut loaded = load.finish(remarks.collect()).await?;
-    loaded.left_out.splice(..0, chosen.left_out.iter().cloned());
-    Ok(loaded)
+    load.finish(chosen, search, remarks).await
 }
 
 struct Load<'a> {
@@ -256,7 +270,12 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    async fn collections(&self, rounds: &[Round], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadFault> {
+    async fn collections(
+        &self,
+        rounds: &[Round],
+        groups: &BTreeMap<Namespace, Namespace>,
+        search: &mut SearchIndexes,
+    ) -> Result<(), LoadFault> {
         for (number, round) in rounds.iter().enumerate() {
             match round {
                 Round::Safe(round) => {
@@ -273,6 +292,7 @@ impl Load<'_> {
                     self.round(&[*at], groups).await?;
                 }
             }
+            self.search_indexes(search, false).await?;
         }
         Ok(())
     }
@@ -386,7 +406,12 @@ impl Load<'_> {
         }
     }
 
-    async fn finish(self, mut remarks: Vec<String>) -> Result<Loaded, LoadFault> {
+    async fn finish(
+        self,
+        chosen: &Chosen,
+        search: SearchIndexes,
+        mut remarks: Vec<String>,
+    ) -> Result<Loaded, LoadFault> {
         self.ledger.persist().await?;
         if let Some((step, first)) = self.outcomes.first() {
             self.ledger.step(step);
@@ -406,13 +431,20 @@ impl Load<'_> {
                 states,
             });
         }
-        let mut collections = Vec::new();
+        let (mut collections, mut written, mut left_out) = (Vec::new(), Written::default(), self.ledger.left_out());
+        let names = names_in(self.target, &databases(chosen)).await?;
         for (item, making) in &self.items {
             remarks.extend(making.remarks.iter().cloned());
             if self.ledger.is_left_out(&item.to.to_string()) {
                 continue;
             }
-            let (documents, bytes) = self.ledger.stage(&item.to).map_or((0, 0), |s| s.amount());
+            // Its indexes or accounts were compared with the target's before it was done.
+            let Some(Stage::Done { documents, bytes }) = self.ledger.stage(&item.to) else {
+                continue;
+            };
+            if !needs_a_name(item) || names.contains(&item.to) {
+                written.add_item(item, chosen);
+            }
             collections.push(LoadedCollection {
                 to: item.to.clone(),
                 documents,
@@ -420,11 +452,18 @@ impl Load<'_> {
                 indexes: making.indexes.len() as u64,
             });
         }
+        for (index, why) in search.tried {
+            match why {
+                Some(why) => left_out.push(format!("{index}: {why}")),
+                None => written.add(&index),
+            }
+        }
         remarks.extend(self.ledger.remarks());
         Ok(Loaded {
             collections,
             remarks,
-            left_out: self.ledger.left_out(),
+            left_out: reconcile(chosen, &written, left_out),
+            written,
         })
     }
 }

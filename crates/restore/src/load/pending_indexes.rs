@@ -8,10 +8,17 @@ use super::features::Features;
 use super::target::majority;
 use super::{LoadFault, Target};
 use crate::naming::Chosen;
+use crate::routing::Shards;
 
 /// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `begins` hears the name of each
-/// collection. Returns what the server has rejected. A second call changes nothing.
-pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&str)) -> Result<Vec<String>, LoadFault> {
+/// collection. Returns what the server has rejected. The server waits for a build that is running, and repeats one that has failed.
+/// A second call changes nothing. `set` is the replica set of the directory, if its server runs as a standalone.
+pub async fn build_indexes(
+    chosen: &Chosen,
+    target: &Target,
+    set: &str,
+    begins: impl Fn(&str),
+) -> Result<Vec<String>, LoadFault> {
     let about = target.about().await?;
     let features = Features::of(&about);
     // On the wrong server, `createIndexes` would create the collections.
@@ -25,7 +32,7 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
             )));
         }
     }
-    if !about.sharded && !runs_on_written_directory(target).await? {
+    if !runs_on_written_directory(target, about.sharded, set).await? {
         return Err(
             target.unfit("it does not run on a restored directory, and may be the source; specify the new server")
         );
@@ -35,8 +42,13 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
         let (to, plan) = (&item.to, making(item, &item.to, features));
         left_out.extend(plan.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
         begins(&to.to_string());
+        let about = &about;
         let create = |indexes: Vec<bson::Document>| async move {
-            let command = doc! { "createIndexes": &to.coll, "indexes": indexes, "writeConcern": majority() };
+            let mut command = doc! { "createIndexes": &to.coll, "indexes": indexes, "writeConcern": majority() };
+            if about.in_a_set || about.sharded {
+                // The default waits for every voting member.
+                command.insert("commitQuorum", "majority");
+            }
             let reply = target.try_run(&to.db, &command).await;
             reply
                 .map(drop)
@@ -49,9 +61,22 @@ pub async fn build_indexes(chosen: &Chosen, target: &Target, begins: impl Fn(&st
 }
 
 /// The source has the same UUIDs, except for the collections that were made for the directory.
-async fn runs_on_written_directory(target: &Target) -> Result<bool, LoadFault> {
-    let hello = target.run("admin", &doc! { "hello": 1 }).await?;
-    let sets = ["", hello.get_str("setName").unwrap_or_default()];
+async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &str) -> Result<bool, LoadFault> {
+    let set = if is_mongos {
+        // A mongos shows the database `admin` of its config servers.
+        let reply = target
+            .ask("admin", &doc! { "getShardMap": 1 })
+            .await?
+            .unwrap_or_default();
+        match reply.get_document("map").and_then(|map| map.get_str("config")) {
+            Ok(config) => Shards::set_of(config).to_owned(),
+            Err(_) => return Ok(true),
+        }
+    } else {
+        let hello = target.run("admin", &doc! { "hello": 1 }).await?;
+        hello.get_str("setName").unwrap_or_default().to_owned()
+    };
+    let sets = ["", own_set, &set];
     let made = sets.map(|set| {
         Some(
             Definition::generated("admin", "system.version", set.as_bytes())

@@ -7,8 +7,10 @@ use headwater_model::Namespace;
 
 use super::prepare::{Survey, databases, needs_a_name};
 use super::schedule::schedule;
+use super::search_indexes::{Endangered, wanted};
 use super::{Cursor, LoadFault, Settings, Target, rights, server_settings};
 use crate::naming::{Chosen, Item};
+use crate::search::SearchIndex;
 use crate::source::Source;
 
 /// What a plan shows about the target.
@@ -22,6 +24,8 @@ pub struct PredictedFault {
     pub remarks: Vec<String>,
     /// What the target cannot get, each as `what: why`.
     pub left_out: Vec<String>,
+    /// The search indexes of the backup, and those that the target keeps.
+    pub search_indexes: Vec<SearchIndex>,
 }
 
 /// Checks the target as a load would. `Err` says why a load would fail.
@@ -45,9 +49,13 @@ pub async fn predict_faults(
     needed.extend(server_settings::needed_rights(source, chosen).await?);
     survey.rights.require(needed)?;
 
+    let own = Endangered::at(target, &survey, chosen, settings).await?;
+    let (search_indexes, of_search) = wanted(&own.indexes, chosen);
     let mut foreseen = PredictedFault {
         dropped: survey.taken(chosen),
-        remarks: schedule.warnings,
+        remarks: [schedule.warnings, of_search].concat(),
+        unchecked: Vec::from_iter(own.doubt()),
+        search_indexes,
         ..PredictedFault::default()
     };
     foreseen

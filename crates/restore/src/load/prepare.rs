@@ -31,6 +31,16 @@ pub(super) fn databases(chosen: &Chosen) -> BTreeSet<&str> {
     named.map(|item| item.to.db.as_str()).collect()
 }
 
+/// The collections and views that a target has in some databases.
+pub(super) async fn names_in(target: &Target, databases: &BTreeSet<&str>) -> Result<BTreeSet<Namespace>, LoadFault> {
+    let mut names = BTreeSet::new();
+    for db in databases {
+        let listed = target.names(db).await?;
+        names.extend(listed.into_iter().map(|coll| Namespace::new(*db, coll)));
+    }
+    Ok(names)
+}
+
 impl Survey {
     /// Asks the target. `Err` if it cannot take a load that continues at `cursor`.
     pub async fn of(
@@ -46,16 +56,8 @@ impl Survey {
         if let Some(why) = check_target(&about, needed, chosen, settings) {
             return Err(target.unfit(why));
         }
-        let (databases, mut names) = (databases(chosen), BTreeSet::new());
-        for db in &databases {
-            names.extend(
-                target
-                    .names(db)
-                    .await?
-                    .into_iter()
-                    .map(|coll| Namespace::new(*db, coll)),
-            );
-        }
+        let databases = databases(chosen);
+        let names = names_in(target, &databases).await?;
         let status = target
             .ask("admin", &doc! { "connectionStatus": 1, "showPrivileges": true })
             .await?;
@@ -193,7 +195,7 @@ pub(crate) fn too_old(version: &str, needed: Release) -> Option<String> {
 }
 
 /// How to restore into an existing cluster.
-const THROUGH_A_MONGOS: &str =
+pub(crate) const THROUGH_A_MONGOS: &str =
     "restore through a mongos: headwater restore … --to-archive - | mongorestore --archive --uri MONGOS";
 
 fn cluster_member(about: &TargetInfo) -> Option<String> {
@@ -208,7 +210,7 @@ fn cluster_member(about: &TargetInfo) -> Option<String> {
 }
 
 /// The feature compatibility version that the source had at the restored instant.
-pub(crate) async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceFault> {
+pub async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceFault> {
     let name = Namespace::new("admin", "system.version");
     let Some(mut rows) = rows_by_name(source, &name).await? else {
         return Ok(None);

@@ -1,5 +1,7 @@
 //! Restores settings of the server by its own commands. These validate a setting, and change only that one.
 
+use std::collections::BTreeSet;
+
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
 
@@ -13,6 +15,8 @@ use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use crate::source::{Source, SourceFault, all_documents};
 
 pub(crate) const PARAMETERS: &str = "clusterParameters";
+/// The name of the setting `ReadWriteConcernDefaults`, for people.
+pub(crate) const DEFAULT_CONCERN: &str = "default read and write concern";
 /// Cluster parameters that record the state of a sharded cluster, and that no user sets.
 pub(crate) const INTERNAL: [&str; 2] = ["shardedClusterCardinalityForDirectConns", "addOrRemoveShardInProgress"];
 
@@ -49,11 +53,7 @@ fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Se
             command.extend(row.into_iter().filter(|(name, _)| name.starts_with("default")));
             match command.len() {
                 1 => Vec::new(),
-                _ => one(
-                    "default read and write concern".to_owned(),
-                    Some("setDefaultRWConcern"),
-                    command,
-                ),
+                _ => one(DEFAULT_CONCERN.to_owned(), Some("setDefaultRWConcern"), command),
             }
         }
         _ => one(format!("setting {id}"), None, upsert(collection, row)),
@@ -77,15 +77,36 @@ fn upsert(collection: &str, row: Document) -> Document {
     doc! { "update": collection, "updates": [update], "writeConcern": majority() }
 }
 
-/// Why a setting would stop the writes of a target with so many members. Servers do not check that.
-pub(crate) fn unsatisfiable(command: &Document, members: usize) -> Option<String> {
-    let wanted = command
-        .get_document("defaultWriteConcern")
-        .ok()?
-        .get("w")
-        .and_then(number)?;
-    let why = format!("the target has too few members for w: {wanted}; add them, and run setDefaultRWConcern");
-    (wanted > members.max(1) as i64).then_some(why)
+/// The members of a replica set, as far as a write concern depends on them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Acknowledgers {
+    /// How many have data.
+    pub members: usize,
+    /// The modes that its tags define; `None` if the server checks these itself.
+    pub modes: Option<BTreeSet<String>>,
+}
+
+impl Acknowledgers {
+    /// A new set, which has no tags.
+    pub fn untagged(members: usize) -> Acknowledgers {
+        let modes = Some(BTreeSet::new());
+        Acknowledgers { members, modes }
+    }
+
+    /// Why a setting would stop the writes of this set.
+    pub fn unsatisfiable(&self, setting: &Document) -> Option<String> {
+        let wanted = setting.get_document("defaultWriteConcern").ok()?.get("w")?;
+        let why = match (wanted.as_str(), &self.modes) {
+            (Some(mode), Some(modes)) if mode != "majority" && !modes.contains(mode) => {
+                format!("the new members have no tags for w: {mode}")
+            }
+            _ => {
+                let count = number(wanted).filter(|count| *count > self.members.max(1) as i64)?;
+                format!("the target has too few members for w: {count}")
+            }
+        };
+        Some(format!("{why}; add them, and run setDefaultRWConcern"))
+    }
 }
 
 /// The documents of a small collection; none if it does not exist.
@@ -158,11 +179,15 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
 impl Load<'_> {
     /// Applies the chosen settings, without those that the target rejects.
     pub(super) async fn server_settings(&self) -> Result<(), LoadFault> {
+        let set = Acknowledgers {
+            members: self.survey.about.hosts.len(),
+            modes: None,
+        };
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::Settings) {
             let mut documents = 0;
             for Setting { what, command, action } in of_item(self.source, item).await? {
                 let db = if action.is_some() { "admin" } else { "config" };
-                let why = match unsatisfiable(&command, self.survey.about.hosts.len()) {
+                let why = match set.unsatisfiable(&command) {
                     None => rejection(self.target, db, &command).await?,
                     why => why,
                 };
@@ -192,8 +217,29 @@ mod tests {
             command(2.into()),
             doc! { "setDefaultRWConcern": 1, "defaultWriteConcern": { "w": 2 } }
         );
-        assert!(unsatisfiable(&command(2.into()), 1).is_some());
-        assert_eq!(unsatisfiable(&command(2.into()), 2), None);
-        assert_eq!(unsatisfiable(&command("majority".into()), 1), None);
+        assert!(
+            Acknowledgers {
+                members: 1,
+                modes: None
+            }
+            .unsatisfiable(&command(2.into()))
+            .is_some()
+        );
+        assert_eq!(
+            Acknowledgers {
+                members: 2,
+                modes: None
+            }
+            .unsatisfiable(&command(2.into())),
+            None
+        );
+        assert_eq!(
+            Acknowledgers {
+                members: 1,
+                modes: None
+            }
+            .unsatisfiable(&command("majority".into())),
+            None
+        );
     }
 }

@@ -52,6 +52,11 @@ pub(crate) mod code {
     pub const WRITE_CONCERN_FAILED: i32 = 64;
     pub const COMMAND_NOT_FOUND: i32 = 59;
     pub const COMMAND_NOT_SUPPORTED: i32 = 115;
+    /// A server answers so for a mongot that it cannot reach.
+    pub const COMMAND_FAILED: i32 = 125;
+    pub const INDEX_EXISTS: i32 = 68;
+    /// The server has no search indexes: it lacks a mongot (from 8.0 on), is not on Atlas, or does not know the stage or command.
+    pub const NO_MONGOT: [i32; 5] = [31082, 6_047_401, 40324, COMMAND_NOT_FOUND, COMMAND_NOT_SUPPORTED];
     /// A bucket of a time series has fields with values of several types, and the series is not marked for that.
     pub const MIXED_SCHEMA: i32 = 408;
     pub const WRITES_BLOCKED: i32 = 371;
@@ -223,7 +228,7 @@ impl Target {
     }
 
     /// Runs a command that is only a precaution; `None` if the server rejects it.
-    pub(super) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadFault> {
+    pub(crate) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadFault> {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
             Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),

@@ -6,6 +6,7 @@ use bson::Bson;
 use headwater_model::{CollectionUuid, Namespace};
 
 use super::{ASIDE, Accounts, BUCKETS, NamingFault, Selection, needs, view};
+use crate::search::SearchIndex;
 use crate::source::{PointInTimeCollection, PointInTimeView};
 use crate::timeseries::is_time_series;
 
@@ -132,6 +133,8 @@ pub struct Chosen {
     pub selection: Selection,
     /// Users and roles by name, once [`crate::accounts::name`] has read them.
     pub accounts: Vec<String>,
+    /// Search and vector indexes, once [`crate::search::choose`] has read them.
+    pub search_indexes: Vec<SearchIndex>,
 }
 
 impl Chosen {
@@ -234,6 +237,7 @@ pub fn choose(
         left_out,
         selection: selection.clone(),
         accounts: Vec::new(),
+        search_indexes: Vec::new(),
     })
 }
 
@@ -261,7 +265,7 @@ fn offered(
 /// The kind of a stored collection; `None` if it is not restored.
 fn role(collection: &PointInTimeCollection) -> Option<Kind> {
     let Namespace { db, coll } = &collection.namespace;
-    if !collection.namespace.is_kept() || collection.is_temporary() {
+    if !collection.namespace.is_kept() || collection.namespace.is_internal() || collection.is_temporary() {
         return None;
     }
     if is_time_series(&collection.options) {
@@ -282,7 +286,7 @@ fn role(collection: &PointInTimeCollection) -> Option<Kind> {
 
 /// Whether a collection of `config` has settings of the user, as on a plain replica set. Everything else there is the
 /// server's own, and every release adds to it.
-fn is_setting(name: &str) -> bool {
+pub(crate) fn is_setting(name: &str) -> bool {
     matches!(name, "settings" | "clusterParameters" | QUERY_SHAPES)
 }
 

@@ -19,7 +19,7 @@ pub use headwater_model::pattern::Pattern;
 pub use names::Namespaces;
 pub use pattern::Renaming;
 pub(crate) use {
-    choose::QUERY_SHAPES,
+    choose::{QUERY_SHAPES, is_setting},
     needs::{STATE_PREFIX, parts},
 };
 

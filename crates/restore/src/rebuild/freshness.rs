@@ -6,6 +6,8 @@ use bson::{Bson, Document, doc};
 use headwater_mongo::shard_identity;
 
 use crate::load::features::{Release, release};
+use crate::load::prepare::THROUGH_A_MONGOS;
+use crate::load::server_settings::Acknowledgers;
 use crate::load::target::first_batch;
 use crate::load::{LoadFault, Target};
 
@@ -28,9 +30,24 @@ pub(super) struct Member {
     pub shards: BTreeSet<String>,
     /// Whether shards store the routing metadata of their collections themselves.
     pub has_authoritative_shards: bool,
+    pub acknowledgers: Acknowledgers,
 }
 
-/// The feature flags by which shards store routing metadata themselves. All are off by default up to 8.3.
+/// From this release on, shards store routing metadata themselves. A restore writes only the tables of the config servers, so the
+/// new cluster would find no collections.
+const AUTHORITATIVE_SINCE: Release = (9, 0);
+
+/// Why no new cluster is created for a backup with this feature compatibility version.
+pub fn unsupported(compatibility: &str) -> Option<String> {
+    (release(compatibility)? >= AUTHORITATIVE_SINCE).then(|| {
+        format!(
+            "the shards of MongoDB {compatibility} store routing metadata themselves, which a restore cannot write; create \
+             the cluster, shard its collections, and {THROUGH_A_MONGOS}"
+        )
+    })
+}
+
+/// The feature flags by which shards of 8.3 do so too. They are off by default, and later releases have other names for them.
 const AUTHORITATIVE_SHARDS: [&str; 2] = [
     "featureFlagShardAuthoritativeDbMetadataDDL",
     "featureFlagShardAuthoritativeCollMetadata",
@@ -74,7 +91,23 @@ impl Member {
         let mut parameters = doc! { "getParameter": 1, "featureCompatibilityVersion": 1 };
         parameters.extend(AUTHORITATIVE_SHARDS.map(|flag| (flag.to_owned(), Bson::Int32(1))));
         let parameters = target.run("admin", &parameters).await?;
+        let configuration = target.ask("admin", &doc! { "replSetGetConfig": 1 }).await?;
+        let modes = configuration.and_then(|reply| {
+            let settings = reply.get_document("config").ok()?.get_document("settings").ok()?;
+            Some(
+                settings
+                    .get_document("getLastErrorModes")
+                    .ok()?
+                    .keys()
+                    .cloned()
+                    .collect(),
+            )
+        });
         Ok(Member {
+            acknowledgers: Acknowledgers {
+                members: about.hosts.len(),
+                modes: Some(modes.unwrap_or_default()),
+            },
             set: hello.get_str("setName").unwrap_or_default().to_owned(),
             hosts: about.hosts,
             writable: about.writable,
@@ -111,7 +144,13 @@ fn check_target_member(member: &Member, role: &str, option: &str) -> Option<Stri
     if member.role != role {
         return Some(format!("it was not started with {option}"));
     }
-    // The new cluster would find no collections, because the restore writes the tables of the config servers only.
+    if release(&member.version) >= Some(AUTHORITATIVE_SINCE) {
+        return Some(format!(
+            "it runs MongoDB {}, whose shards store routing metadata themselves, which a restore cannot write; restore to \
+             servers of the source's release and upgrade those, or {THROUGH_A_MONGOS}",
+            member.version
+        ));
+    }
     member.has_authoritative_shards.then(|| {
         format!(
             "its shards store routing metadata themselves, which a restore cannot write; start it without the feature flags {}",
@@ -198,6 +237,12 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_backup_of_9_0_becomes_no_new_cluster() {
+        let rejected = ["8.0", "8.3", "9.0", "10.1"].map(|version| unsupported(version).is_some());
+        assert_eq!(rejected, [false, false, true, true]);
+    }
+
     fn member(role: &str) -> Member {
         Member {
             set: "rs".to_owned(),
@@ -255,6 +300,14 @@ mod tests {
                 },
                 false,
                 Some("featureFlagShardAuthoritativeDbMetadataDDL"),
+            ),
+            (
+                Member {
+                    version: "9.0.1".to_owned(),
+                    ..member("shardsvr")
+                },
+                false,
+                Some("servers of the source's release"),
             ),
             (
                 Member {

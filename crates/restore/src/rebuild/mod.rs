@@ -4,7 +4,8 @@
 //! 1. Every target is checked before anything is written: whether it is fresh, has the right role, and is new enough.
 //! 2. Each shard gets the documents that it owns, in collections with their original UUIDs. A document that was being migrated is
 //!    restored only on the shard that the routing tables name.
-//! 3. The config servers get the routing tables, with the new hosts of the shards. All members get the cluster parameters.
+//! 3. The config servers get the database `admin`, and the routing tables with the new hosts of the shards. All members get the
+//!    cluster parameters.
 //! 4. Each shard gets its identity and joins at once. Before that no router finds any data.
 //!
 //! Config servers that were a shard too become one again: they get its documents in step 2. From 8.0 on, all config servers
@@ -19,6 +20,7 @@
 
 mod cluster;
 mod freshness;
+mod old_cluster;
 pub(crate) mod settle;
 pub(crate) mod tables;
 
@@ -26,20 +28,20 @@ use std::collections::BTreeMap;
 
 use bson::{Document, doc};
 use futures::{StreamExt, TryStreamExt, stream};
+use headwater_model::Namespace;
 use headwater_model::ids::CONFIG_SHARD;
 
 use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
-use crate::load::server_settings::copy_parameters;
+use crate::load::server_settings::{PARAMETERS, copy_parameters};
 use crate::load::target::{first_batch, majority};
 use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
-use crate::naming::Chosen;
-use crate::routing::Owned;
-use crate::routing::catalog::Catalog;
-use crate::source::Source;
+use crate::reconcile::reconcile;
 
 use cluster::ClusterLoad;
 use freshness::Member;
+pub use freshness::unsupported;
+pub use old_cluster::OldCluster;
 
 /// Shards that are loaded at once.
 const SHARDS_AT_ONCE: usize = 2;
@@ -51,16 +53,6 @@ pub struct NewCluster {
     pub config: Target,
     /// The future shards, by the names of the old ones. A config shard is not among them.
     pub shards: BTreeMap<String, Target>,
-}
-
-/// The backup of the old cluster.
-pub struct OldCluster {
-    /// Its catalog.
-    pub catalog: Catalog<dyn Source>,
-    /// What is restored to the config servers besides the routing tables: users and roles.
-    pub config_chosen: Chosen,
-    /// What each shard owned, and what of it is restored.
-    pub shards: Vec<(Owned, Chosen)>,
 }
 
 /// Creates the cluster. `cursor` is empty, or the last one that an earlier attempt with the same arguments saved.
@@ -99,7 +91,11 @@ pub async fn rebuild(
     });
     let shards = shards.buffer_unordered(SHARDS_AT_ONCE);
     let shards: Vec<Loaded> = shards.try_collect().await?;
-    let mut loaded = shards.into_iter().fold(Loaded::default(), joined);
+    let of_plan = Loaded {
+        remarks: old.planned.remarks.clone(),
+        ..Loaded::default()
+    };
+    let mut loaded = shards.into_iter().fold(of_plan, joined);
     let accounts = whole.of_shard(CONFIG_SERVERS);
     let on_config = load(
         &*old.catalog.config,
@@ -111,13 +107,12 @@ pub async fn rebuild(
     );
     loaded = joined(loaded, on_config.await?);
     whole.step(Step::Indexes);
-    loaded
-        .remarks
-        .extend(tables::write(&old.catalog, &new.config, &members).await?);
+    tables::write(&old.catalog, &new.config, &members, &mut loaded).await?;
     let all: Vec<&Target> = new.shards.values().chain([&new.config]).collect();
     loaded
         .left_out
         .extend(copy_parameters(&*old.catalog.config, &all).await?);
+    loaded.written.add(&Namespace::new("config", PARAMETERS));
     join(new, &members).await?;
     // Older servers write shard versions differently. They read the tables at the first request of a mongos.
     if release(&members.config.version) >= Some((6, 0)) {
@@ -131,6 +126,7 @@ pub async fn rebuild(
     whole.step(Step::Verifying);
     verify(new, &members).await?;
     whole.persist().await?;
+    loaded.left_out = reconcile(&old.planned, &loaded.written, loaded.left_out);
     Ok(loaded)
 }
 
@@ -141,6 +137,7 @@ fn joined(mut all: Loaded, one: Loaded) -> Loaded {
     all.collections.extend(one.collections);
     all.remarks.extend(one.remarks);
     all.left_out.extend(one.left_out);
+    all.written.join(one.written);
     all
 }
 

@@ -12,7 +12,8 @@ use super::Members;
 use crate::definitions;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
-use crate::load::{LoadFault, Target, batch, documents::duplicates};
+use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN};
+use crate::load::{LoadFault, Loaded, Target, batch, documents::duplicates};
 use crate::routing::catalog::Catalog;
 use crate::routing::{is_copy_of_resharding, uuid_in};
 use crate::source::{Row, Rows, Source, SourceFault, rows_by_name};
@@ -24,12 +25,13 @@ pub(crate) const TABLES: [&str; 6] = ["databases", "collections", "chunks", "tag
 /// The tables with documents about single collections.
 const OF_COLLECTIONS: [&str; 3] = ["collections", "chunks", "tags"];
 
-/// Writes the tables, with the rows in force; documents that exist already stay. Returns remarks for the user.
+/// Writes the tables, with the rows in force; documents that exist already stay. Adds what the user should know to the result.
 pub(super) async fn write(
     catalog: &Catalog<dyn Source>,
     to: &Target,
     members: &Members,
-) -> Result<Vec<String>, LoadFault> {
+    loaded: &mut Loaded,
+) -> Result<(), LoadFault> {
     let hosts = members
         .shards
         .iter()
@@ -38,6 +40,11 @@ pub(super) async fn write(
         catalog,
         hosts.collect(),
         release(&members.config.version).unwrap_or_default(),
+        members
+            .shards
+            .values()
+            .map(|member| member.acknowledgers.clone())
+            .collect(),
     );
     for table in TABLES {
         let mut rows = change.table(catalog, table).await?;
@@ -45,8 +52,11 @@ pub(super) async fn write(
             let documents: Vec<Bytes> = batch.iter().map(|row| row.doc.clone()).collect();
             insert(to, &rows.namespace, &documents).await?;
         }
+        loaded.written.add(&rows.namespace);
     }
-    Ok(change.remarks())
+    loaded.remarks.extend(change.remarks());
+    loaded.left_out.extend(change.left_out());
+    Ok(())
 }
 
 /// One table of the new cluster.
@@ -104,11 +114,19 @@ pub(crate) struct Change {
     release: Release,
     /// The rows in force. Sessions and the collections that an operation is filling have none.
     rows: BTreeMap<CollectionUuid, Namespace>,
+    /// The replica sets of the new shards.
+    shards: Vec<Acknowledgers>,
     remarks: Mutex<Vec<String>>,
+    left_out: Mutex<Vec<String>>,
 }
 
 impl Change {
-    pub fn new(catalog: &Catalog<dyn Source>, hosts: BTreeMap<String, String>, release: Release) -> Change {
+    pub fn new(
+        catalog: &Catalog<dyn Source>,
+        hosts: BTreeMap<String, String>,
+        release: Release,
+        shards: Vec<Acknowledgers>,
+    ) -> Change {
         let rows = catalog
             .routing
             .rows()
@@ -117,7 +135,9 @@ impl Change {
             hosts,
             release,
             rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
+            shards,
             remarks: Mutex::default(),
+            left_out: Mutex::default(),
         }
     }
 
@@ -155,6 +175,11 @@ impl Change {
         self.remarks.lock().clone()
     }
 
+    /// The settings among them that the new cluster lacks, each as `what: why`.
+    pub fn left_out(&self) -> Vec<String> {
+        self.left_out.lock().clone()
+    }
+
     /// The document for the new cluster; `None` to leave it out.
     fn changed(&self, table: &str, mut document: Document, takes: Takes<'_>) -> Option<Document> {
         match table {
@@ -166,6 +191,13 @@ impl Change {
             "collections" => self.collection(document, takes),
             // Servers from 7.0 on split chunks only when they move them, and their validator refuses the old setting.
             "settings" if self.release >= (7, 0) && document.get_str("_id").is_ok_and(|id| id == "autosplit") => None,
+            "settings" => match self.shards.iter().find_map(|set| set.unsatisfiable(&document)) {
+                Some(why) => {
+                    self.left_out.lock().push(format!("{DEFAULT_CONCERN}: {why}"));
+                    None
+                }
+                None => Some(document),
+            },
             // Chunks name their collection before 5.0, and zones always.
             "chunks" | "tags" => {
                 let named = document.get_str("ns").ok().and_then(Namespace::parse);
@@ -212,7 +244,9 @@ mod tests {
             rows: [(1, "c"), (4, "r"), (5, "held")]
                 .map(|(n, name)| (CollectionUuid([n; 16]), Namespace::new("d", name)))
                 .into(),
+            shards: vec![Acknowledgers::untagged(3), Acknowledgers::untagged(2)],
             remarks: Mutex::default(),
+            left_out: Mutex::default(),
         };
         let uuid = |n: u8| bson::Uuid::from_bytes([n; 16]);
         for (table, from, to) in [
@@ -269,6 +303,17 @@ mod tests {
             assert_eq!(change.changed(table, from.clone(), &takes), to, "{table} {from}");
         }
         assert_eq!(change.remarks().len(), 1, "{:?}", change.remarks);
+        for (w, is_kept) in [
+            (2.into(), true),
+            ("majority".into(), true),
+            (3.into(), false),
+            ("east".into(), false),
+        ] {
+            let w: bson::Bson = w;
+            let row = doc! { "_id": "ReadWriteConcernDefaults", "defaultWriteConcern": { "w": w } };
+            assert_eq!(change.changed("settings", row, &takes).is_some(), is_kept);
+        }
+        assert_eq!(change.left_out().len(), 2);
         let autosplit = doc! { "_id": "autosplit", "enabled": false };
         assert_eq!(
             change.changed("settings", autosplit.clone(), &takes),

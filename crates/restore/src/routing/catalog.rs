@@ -185,12 +185,7 @@ impl<D: Source + ?Sized> Catalog<D> {
             if let Some(parts) = of_rows.get_mut(&part.collection.uuid) {
                 parts.push(part);
             } else if routing.is_primary(&part.shard, name) && !is_copy_of_resharding(name) {
-                let resolved = Resolved {
-                    definition: part.collection.clone(),
-                    table: None,
-                    parts: vec![part],
-                    incomplete: None,
-                };
+                let resolved = Resolved::untracked(part);
                 collections.insert(resolved.definition.namespace.clone(), resolved);
             }
         }
@@ -255,7 +250,28 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
     }
 }
 
+impl<D: ?Sized> Clone for Resolved<D> {
+    fn clone(&self) -> Self {
+        Resolved {
+            definition: self.definition.clone(),
+            table: self.table.clone(),
+            parts: self.parts.clone(),
+            incomplete: self.incomplete.clone(),
+        }
+    }
+}
+
 impl<D: ?Sized> Resolved<D> {
+    /// A collection without a row, which is all on one member.
+    pub(super) fn untracked(part: Part<D>) -> Self {
+        Resolved {
+            definition: part.collection.clone(),
+            table: None,
+            parts: vec![part],
+            incomplete: None,
+        }
+    }
+
     /// How it was distributed, for a user who restores it outside its cluster.
     pub fn distribution(&self) -> Option<String> {
         let name = &self.definition.namespace;

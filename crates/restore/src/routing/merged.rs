@@ -14,6 +14,7 @@ use headwater_protocol::admin::REPEATED_ID;
 use super::Table;
 use super::catalog::{Catalog, Part, Resolved};
 use super::owned::owned_rows;
+use crate::naming::is_setting;
 use crate::skipping::Skipped;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 
@@ -29,7 +30,7 @@ pub enum Repeats {
     LeftOut(Skipped),
 }
 
-/// Reads the documents that the shards own, and the users and roles of the config servers.
+/// Reads the documents that the shards own, and the database `admin` and the settings of the config servers.
 ///
 /// The key of a row is the number of its member (u16, most significant byte first), followed by its key there. The config
 /// servers have 0, and the shards follow by name.
@@ -45,24 +46,34 @@ const NUMBER: usize = 2;
 
 impl Merged {
     /// The collections of a catalog. One that is incomplete is listed, and cannot be read.
-    pub fn new(catalog: Catalog<dyn Source>, repeats: Repeats) -> Merged {
-        let of_config = catalog.config.collections().into_iter();
-        let accounts = of_config
-            .filter(|one| one.namespace.db == "admin")
-            .map(|collection| Resolved {
-                definition: collection.clone(),
-                table: None,
-                parts: vec![Part {
-                    shard: String::new(),
-                    data: Arc::clone(&catalog.config),
-                    collection,
-                }],
-                incomplete: None,
-            });
-        let all = accounts.chain(catalog.collections.into_values());
+    pub fn new(catalog: &Catalog<dyn Source>, repeats: Repeats) -> Merged {
+        let mut collections = BTreeMap::new();
+        let shards = catalog.shards.iter().map(|(shard, data)| (shard.as_str(), data));
+        for (shard, data) in [("", &catalog.config)].into_iter().chain(shards) {
+            let is_of_cluster = |name: &Namespace| name.db == "admin" || name.db == "config" && is_setting(&name.coll);
+            for collection in data.collections() {
+                let name = &collection.namespace;
+                if name.is_search_catalog() || shard.is_empty() && is_of_cluster(name) {
+                    collections.insert(
+                        collection.uuid,
+                        Resolved::untracked(Part {
+                            shard: shard.to_owned(),
+                            data: Arc::clone(data),
+                            collection,
+                        }),
+                    );
+                }
+            }
+        }
+        collections.extend(
+            catalog
+                .collections
+                .values()
+                .map(|one| (one.definition.uuid, one.clone())),
+        );
         Merged {
-            collections: all.map(|one| (one.definition.uuid, one)).collect(),
-            shards: catalog.shards.into_keys().collect(),
+            collections,
+            shards: catalog.shards.keys().cloned().collect(),
             repeats,
             filter: catalog.config.filter(),
         }

@@ -205,6 +205,13 @@ impl Routing {
         &self.shards.sets
     }
 
+    /// The shard that a user means by its own name or by that of its replica set.
+    pub fn shard_named(&self, name: &str) -> Option<&str> {
+        let by_set = || self.shards().iter().find(|(_, set)| *set == name);
+        let (shard, _) = self.shards().get_key_value(name).or_else(by_set)?;
+        Some(shard)
+    }
+
     /// The names and UUIDs of the tracked collections.
     pub fn rows(&self) -> impl Iterator<Item = (&Namespace, CollectionUuid)> {
         self.tables.iter().map(|(name, table)| (name, table.uuid))

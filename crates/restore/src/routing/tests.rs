@@ -155,7 +155,7 @@ fn a_shard_owns_what_the_chunks_say_and_what_is_on_the_primary_shard() {
 
 #[test]
 fn a_merged_cluster_has_every_document_once_and_goes_on_after_any_of_them() {
-    let merged = Merged::new(at_rest(), Repeats::Unnoticed);
+    let merged = Merged::new(&at_rest(), Repeats::Unnoticed);
     assert_eq!(names(&merged), ["admin.system.users", "d.c", "d.moved", "d.plain"]);
     assert_eq!(ids(&merged, "d.moved"), [1, 2]);
     assert_eq!(ids(&merged, "d.c"), [1, 2, 3]);
@@ -211,7 +211,7 @@ fn with(collections: &[(&str, u8)]) -> InMemoryCollections {
 fn a_tracked_collection_is_found_by_its_uuid_whatever_has_its_name() {
     let copy = format!("system.resharding.{}", bson::Uuid::from_bytes([70; 16]));
     let unfinished = [("c", 70), (&*copy, 7), ("moved", 16)];
-    let merged = Merged::new(catalog([with(&unfinished), with(&unfinished)]), Repeats::Unnoticed);
+    let merged = Merged::new(&catalog([with(&unfinished), with(&unfinished)]), Repeats::Unnoticed);
     assert_eq!(names(&merged), ["admin.system.users", "d.c", "d.moved"]);
     assert_eq!(ids(&merged, "d.c"), [7]);
 }
@@ -219,7 +219,7 @@ fn a_tracked_collection_is_found_by_its_uuid_whatever_has_its_name() {
 #[test]
 fn a_collection_without_one_of_its_parts_is_listed_and_cannot_be_read() {
     let merged = Merged::new(
-        catalog([shard("sh0"), with(&[("c", 70), ("moved", 16)])]),
+        &catalog([shard("sh0"), with(&[("c", 70), ("moved", 16)])]),
         Repeats::Unnoticed,
     );
     let uuid = CollectionUuid([7; 16]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
-use headwater_dbpath::{Builder, Compressor, Options, servers_for};
+use headwater_dbpath::{Options, Subdirectories, servers_for};
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, RestoreView, Topology};
 use headwater_restore::dbpath::{Spool, create_reader, queries};
 use headwater_restore::load::Target;
@@ -17,12 +17,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::process::Mongod;
 use super::{Open, listen};
+use crate::cli::build_indexes::{build_pending, server_failure};
 use crate::cli::deployment_name::Named;
+use crate::cli::mongod::Mongod;
 use crate::cli::progress::Progress;
+use crate::cli::restore;
 use crate::cli::restore::receive::{Directories, check_space, consume};
-use crate::cli::restore::{self, build_pending, server_failure};
 use crate::cli::snapshot_id;
 use crate::output::Format;
 use crate::signals::stop_or_hangup;
@@ -130,29 +131,21 @@ async fn written(
     let directories = Directories {
         root: mongod.data(),
         paths: [(String::new(), mongod.data())].into(),
-        options: Options {
-            compressor: Compressor::Snappy,
-            oplog_bytes: 0,
-        },
+        options: Options::default(),
         checks_space: false,
     };
     let (done, written) = match directories.receive(client, &start().await?).await {
         Err(failure) if failure.exit == Exit::Conflict => return instead(&failure.message),
         received => received?,
     };
-    let target = match mongod.start_privately().await {
+    let target = match mongod.start_privately(Subdirectories::default()).await {
         Err(_) if written.iter().any(|one| !one.collation_versions.is_empty()) => {
             return instead("mongod does not start, probably since it has another version of the collations");
         }
         uri => connect(&uri?).await?,
     };
-    let mut left_out = [done.left_out, build_pending(&mongod.data(), &target).await?].concat();
-    let impossible = written
-        .iter()
-        .flat_map(|one| &one.unwritten_indexes)
-        .filter(|index| index.built_by == Builder::Nobody);
-    left_out.extend(impossible.map(|index| format!("index {} of {}: {}", index.name, index.namespace, index.reason)));
-    Ok(Some((target, left_out)))
+    let rejected = build_pending(&mongod.data(), &target, "").await?;
+    Ok(Some((target, [done.left_out, rejected].concat())))
 }
 
 /// Starts the server empty, and inserts the data.
@@ -165,7 +158,7 @@ async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> 
     })
     .await?;
     let (target, progress) = (
-        connect(&mongod.start_privately().await?).await?,
+        connect(&mongod.start_privately(Subdirectories::default()).await?).await?,
         Mutex::new(Progress::start()),
     );
     let left_out = spool

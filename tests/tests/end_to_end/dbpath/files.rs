@@ -163,7 +163,11 @@ pub fn compare_indexes(of_server: &Path, written: &Path, db: &str) -> Result<usi
             "the format of {name}"
         );
         let (wanted, found) = (theirs.rows(&their_ident)?, ours.rows(our_ident)?);
-        ensure!(!wanted.is_empty(), "{name} is empty");
+        ensure!(
+            wanted.is_empty() == name.starts_with("keyless i"),
+            "{name} has {} entries",
+            wanted.len()
+        );
         if let Some(at) = (0..=wanted.len()).find(|at| wanted.get(*at) != found.get(*at)) {
             let shown = |rows: &Rows| {
                 rows.get(at)

@@ -27,8 +27,8 @@ macro_rules! on_every_release {
 mod files;
 mod index_bytes;
 mod open_mongod;
-mod replicated;
-mod shop;
+pub mod replicated;
+pub mod shop;
 mod standalone;
 mod unfinished;
 mod values;

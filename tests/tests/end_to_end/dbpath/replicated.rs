@@ -6,25 +6,27 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use futures::TryStreamExt;
+use headwater_tests::opened::output_of;
 use headwater_tests::ports::free_port;
 use headwater_tests::replica_set::copy_data;
+use headwater_tests::verification::compare;
 use headwater_tests::wire::first_batch;
 use headwater_tests::{Cluster, Headwater, Process, TestEnvironment, until};
 use mongodb::Client;
 use serde_json::Value;
 
 use super::shop::{after_a_crash, commands, pasted, protected, require_same, validate};
-use crate::setup::case::{count, json, run, says, server};
+use crate::setup::case::{Case, count, json, run, says, server};
 
 /// A mongod or mongos that a printed command has started.
-struct Started {
+pub struct Started {
     process: Process,
     log: PathBuf,
     port: u16,
 }
 
 impl Started {
-    fn new(headwater: &Headwater, release: &str, line: &str) -> Result<Started> {
+    pub fn new(headwater: &Headwater, release: &str, line: &str) -> Result<Started> {
         let port: u16 = line.rsplit(' ').next().unwrap_or_default().parse()?;
         let log = headwater.folder().join(format!("server-{port}.txt"));
         let mut line = format!("{line} --nounixsocket --logappend --logpath {}", log.display());
@@ -35,13 +37,13 @@ impl Started {
         Ok(Started { process, log, port })
     }
 
-    async fn client(&mut self) -> Result<Client> {
+    pub async fn client(&mut self) -> Result<Client> {
         self.process.until_it_listens(self.port, &self.log).await?;
         Ok(Client::with_uri_str(format!("mongodb://127.0.0.1:{}/?directConnection=true", self.port)).await?)
     }
 
     /// Waits until a member has built its indexes, and requires that it made no initial sync.
-    async fn until_ready(&mut self) -> Result<Client> {
+    pub async fn until_ready(&mut self) -> Result<Client> {
         let client = self.client().await?;
         until("the builds of indexes", || async {
             Ok(count(&client, "config", "system.indexBuilds")
@@ -55,13 +57,13 @@ impl Started {
     }
 }
 
-fn text<'a>(done: &'a Value, pointer: &str) -> Result<&'a str> {
+pub fn text<'a>(done: &'a Value, pointer: &str) -> Result<&'a str> {
     done.pointer(pointer)
         .and_then(Value::as_str)
         .with_context(|| format!("{pointer} in {done:#}"))
 }
 
-fn address() -> Result<String> {
+pub fn address() -> Result<String> {
     Ok(format!("127.0.0.1:{}", free_port()?))
 }
 
@@ -149,6 +151,140 @@ async fn three_members_form_a_set_without_an_initial_sync(release: &str) -> Resu
 }
 on_every_release!(three_members_form_a_set_without_an_initial_sync);
 
+async fn two_of_three_members_complete_the_indexes_also_after_a_failed_build(release: &str) -> Result<()> {
+    const PAUSE: &str = "hangAfterIndexBuildDumpsInsertsFromBulk";
+    let case = Case::on(release).await?;
+    let shop = "{insert: 'people', documents: [{mail: 'Ann@x', about: 'old town'}]}, {insert: 'posts', documents: [{about: 'words'}]},
+        {createIndexes: 'people', indexes: [{key: {mail: 1}, name: 'mail', unique: true, collation: {locale: 'en', strength: 2}},
+            {key: {about: 'text'}, name: 'words'}]}, {createIndexes: 'posts', indexes: [{key: {about: 'text'}, name: 'words'}]}";
+    commands(case.source.client(), "shop", shop).await?;
+    case.protect().await?;
+    let (hosts, first) = ([address()?, address()?, address()?].join(","), case.path("host-0")?);
+    let done = json(
+        &case
+            .restore(&[
+                "--to-dbpath",
+                &first,
+                "--replica-set",
+                "new",
+                "--member",
+                &hosts,
+                "--output",
+                "json",
+            ])
+            .await?,
+    )?;
+    let on_host = |line: &str, number: usize| line.replace("host-0", &format!("host-{number}"));
+    for number in [1, 2] {
+        copy_data(first.as_ref(), on_host(&first, number).as_ref())?;
+    }
+    let start = |number, options: &str| {
+        let line = on_host(text(&done, &format!("/start/{number}/command"))?, number);
+        Started::new(
+            &case.headwater,
+            release,
+            &line.replace(" --port", &format!("{options} --port")),
+        )
+    };
+    let paused =
+        format!(r#" --setParameter enableTestCommands=1 --setParameter 'failpoint.{PAUSE}={{"mode":"alwaysOn"}}'"#);
+    let mut members = [start(0, &paused)?, start(1, &paused)?];
+    let set = Client::with_uri_str(format!("mongodb://{hosts}/?replicaSet=new")).await?;
+    let duplicate = "{insert: 'people', documents: [{_id: 1, mail: 'ann@X'}], writeConcern: {w: 2}}";
+    until("a primary", || async {
+        Ok(run(&set, "admin", doc! { "ping": 1 }).await.ok())
+    })
+    .await?;
+    commands(&set, "shop", duplicate).await?;
+    for member in &mut members {
+        run(
+            &member.client().await?,
+            "admin",
+            doc! { "configureFailPoint": PAUSE, "mode": "off" },
+        )
+        .await?;
+    }
+    for member in &mut members {
+        member.until_ready().await?;
+    }
+    let people = set.database("shop").collection::<Document>("people");
+    assert_eq!(people.list_index_names().await?, ["_id_"]);
+
+    let build = async || Headwater::end(pasted(&case.headwater, release, text(&done, "/build_indexes")?)?).await;
+    says(&build().await?, 12, &["left out: index mail of shop.people"])?;
+    people.delete_one(doc! { "_id": 1 }).await?;
+    says(&build().await?, 0, &["All indexes"])?;
+    let mut late = start(2, "")?;
+    for member in members.iter_mut().chain([&mut late]) {
+        let client = member.client().await?;
+        until("every index", || async {
+            Ok(compare(case.source.client(), &client, "a member").await.ok())
+        })
+        .await?;
+    }
+    Ok(())
+}
+on_every_release!(two_of_three_members_complete_the_indexes_also_after_a_failed_build);
+
+async fn a_directory_fits_the_settings_of_its_server_and_is_complete_with_a_private_one(release: &str) -> Result<()> {
+    let case = protected(release).await?;
+    commands(case.source.client(), "my-shop", "{insert: 'c', documents: [{_id: 1}]}").await?;
+    let (folder, conf) = (case.env.new_folder("restored")?, case.path("mongod.conf")?);
+    let storage =
+        "storage:\n  directoryPerDB: true\n  wiredTiger:\n    engineConfig:\n      directoryForIndexes: true\n";
+    std::fs::write(&conf, format!("{storage}replication:\n  replSetName: shop\n"))?;
+    // Only root can give the directory away. Anybody else stays its owner.
+    _ = std::os::unix::fs::chown(&folder, Some(4321), Some(4321));
+    let (data, programs) = (folder.join("new/data"), xtask::mongod::install(release)?);
+    let (at, host) = (case.stored().await?, address()?);
+    let restore = async |more: &str| {
+        let options = format!(
+            "--to-dbpath {} --mongod-config {conf} --member {host} --output json {more}",
+            data.display()
+        );
+        case.restore_at(&at, &options.split(' ').collect::<Vec<_>>()).await
+    };
+    says(&restore("--replica-set other").await?, 5, &["write --replica-set shop"])?;
+    let too_old = format!(
+        "--replica-set shop --mongod {}",
+        xtask::mongod::install("6.0")?.display()
+    );
+    says(&restore(&too_old).await?, 5, &["mongod 6.0 does not start"])?;
+    ensure!(!data.exists());
+    let ended = restore(&format!("--replica-set shop --mongod {}", programs.display())).await?;
+    says(&ended, 0, &[r#""unwritten_indexes": []"#])?;
+    ensure!(data.join("my.45shop/index").is_dir() && data.join("shop/collection").is_dir());
+    let owner = std::os::unix::fs::MetadataExt::uid(&folder.metadata()?).to_string();
+    let strangers = output_of(
+        std::process::Command::new("find"),
+        &[&folder.to_string_lossy(), "!", "-uid", &owner],
+    )
+    .await?;
+    assert_eq!(strangers, "");
+
+    let done = json(&ended)?;
+    let mut member = Started::new(&case.headwater, release, text(&done, "/start/0/command")?)?;
+    let client = member.client().await?;
+    until("a primary", || async {
+        Ok(count(&client, "shop", "orders").await.ok())
+    })
+    .await?;
+    require_same(case.source.client(), &client).await?;
+    ensure!(!std::fs::read_to_string(&member.log)?.contains("Index build: restarting"));
+    says(
+        &Headwater::end(pasted(&case.headwater, release, text(&done, "/build_indexes")?)?).await?,
+        0,
+        &[],
+    )?;
+    commands(
+        &client,
+        "my-shop",
+        "{insert: 'new', documents: [{}]}, {dropDatabase: 1}",
+    )
+    .await
+}
+on_every_release!(a_directory_fits_the_settings_of_its_server_and_is_complete_with_a_private_one);
+
 async fn shown(client: &Client) -> Result<Vec<(Vec<Document>, Vec<String>)>> {
     let mut all = Vec::new();
     for name in ["ranged", "hashed", "plain", "series"] {
@@ -191,7 +327,7 @@ async fn cluster_comes_back(release: &str, second: &str) -> Result<()> {
     commands(
         source,
         "admin",
-        "{enableSharding: 'shop', primaryShard: 'sh0'}, {createUser: 'ann', pwd: 'x', roles: []}",
+        "{enableSharding: 'shop', primaryShard: 'sh0'}, {createUser: 'ann', pwd: 'x', roles: []}, {insert: 'datakeys', documents: [{}]}",
     )
     .await?;
     let create = "{create: 'hashed', clusteredIndex: {key: {_id: 1}, unique: true}}, {createIndexes: 'ranged', indexes: [{key: {text: 'text'}, name: 'words'}]}";
@@ -260,7 +396,7 @@ async fn cluster_comes_back(release: &str, second: &str) -> Result<()> {
     let done = headwater.json(&restore.split(' ').collect::<Vec<_>>()).await?;
     for (number, set) in sets.iter().enumerate() {
         let (together, apart) = (format!("{root}/{set}"), format!("{root}/{set}-apart"));
-        let line = text(&done, &format!("/repeat/{number}"))?.replace(&root, &apart);
+        let line = text(&done, &format!("/repeat/{number}"))?.replace(&together, &apart);
         ensure!(line.contains(&format!("--only-member {set}")), "{line}");
         says(&Headwater::end(pasted(&headwater, release, &line)?).await?, 0, &[])?;
         ensure!(
@@ -283,6 +419,7 @@ async fn cluster_comes_back(release: &str, second: &str) -> Result<()> {
     )?;
     let client = &mongos.client().await?;
     assert_eq!(shown(client).await?, wanted);
+    assert_eq!(count(client, "admin", "datakeys").await?, 1);
     assert_eq!(count(&members[1].client().await?, "shop", "ranged").await?, 50);
     assert_eq!(
         run(client, "admin", doc! { "usersInfo": "ann" })

@@ -22,7 +22,7 @@ pub async fn commands(client: &Client, db: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-const KINDS: &str = r#"
+pub const KINDS: &str = r#"
     {create: 'empty', validator: {a: {$gt: 1}}},
     {create: 'capped', capped: true, size: 100000}, {insert: 'capped', documents: [{_id: 5}, {_id: 3}, {_id: 4}]},
     {create: 'clustered', clusteredIndex: {key: {_id: 1}, unique: true}, expireAfterSeconds: 60},

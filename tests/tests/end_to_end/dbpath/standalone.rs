@@ -37,7 +37,7 @@ async fn every_kind_of_collection_survives_crashes_and_writes(release: &str) -> 
     let unwritten: Vec<_> = unwritten.iter().filter_map(|index| index["name"].as_str()).collect();
     assert_eq!(
         unwritten,
-        ["_id_", "n", "words", "map", "any", "d", "first", "old", "p"].repeat(2)
+        ["_id_", "n", "words", "map", "any", "d", "old", "p"].repeat(2)
     );
     assert_eq!(
         (mode(folder.join("data"))?, mode(folder.join("data/sizeStorer.wt"))?),

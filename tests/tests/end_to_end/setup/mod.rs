@@ -2,5 +2,6 @@
 
 pub mod bank;
 pub mod case;
+pub mod mongot;
 pub mod orders;
 pub mod shop;

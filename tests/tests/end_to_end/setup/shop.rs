@@ -153,7 +153,9 @@ pub async fn encrypting(env: &TestEnvironment) -> Result<Headwater> {
 pub async fn until_catalogued(headwater: &Headwater, store: &str) -> Result<()> {
     let complete = |listed: Value| -> Vec<Value> {
         let all = listed.as_array().into_iter().flatten();
-        all.filter(|one| one["complete"] == true).map(|one| one["id"].clone()).collect()
+        all.filter(|one| one["complete"] == true)
+            .map(|one| one["id"].clone())
+            .collect()
     };
     until("the catalog to have the snapshots", || async {
         let wanted = complete(ask(headwater, "snapshot list").await?);

@@ -265,3 +265,35 @@ async fn a_scan_continues_after_a_deleted_document_if_its_server_can() -> Result
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_an_oplog_is_named_as_unsupported() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = Double::before(env.replica_set(single("8.0")).await?, None).await?;
+    source.on_reply(|command, reply| {
+        if command.contains_key("buildInfo") {
+            reply.insert("ferretdb", doc! { "version": "v2.1.0" });
+        }
+    });
+    env.expect_error("FerretDB");
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    // No agent runs yet, so nothing looks this name up.
+    let cloud = "mongodb://shop.cluster-c1.eu-west-1.docdb.amazonaws.com:27017/?replicaSet=rs0";
+    let rejected = headwater.run(["deployment", "add", "cloud", "--uri", cloud]).await?;
+    ensure!(
+        rejected.code == 2 && rejected.stderr.contains("Amazon DocumentDB"),
+        "{rejected:?}"
+    );
+    headwater.start_agent().await?;
+    headwater
+        .run(["deployment", "add", "default", "--uri", &source.uri])
+        .await?;
+    let is_named = |status: &serde_json::Value| {
+        status
+            .to_string()
+            .contains("FerretDB, which is not supported")
+            .then_some(())
+    };
+    headwater.until("the product to be named", &["status"], is_named).await
+}

@@ -18,6 +18,7 @@ use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::{LoadFault, Loaded, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
+use headwater_restore::routing::Routing;
 use headwater_restore::source::SourceFault;
 use headwater_store::objects::tidied;
 use tokio::time::Instant;
@@ -283,7 +284,7 @@ async fn carry_out(
             let opened = open_whole(&set, &kept.request, &restore, scratch, &reporter.skipped).await?;
             let (old, version) = opened.into_old_cluster(&kept.request).await?;
             reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
-            let new = new_cluster(set.id.set(), targets, begun, &reporter).await?;
+            let new = new_cluster(set.id.set(), &old.catalog.routing, targets, begun, &reporter).await?;
             rebuild(&old, &new, &settings(&version), cursor, &*reporter).await
         }
     };
@@ -308,6 +309,7 @@ async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Re
 /// Connects to the members of a new cluster. `config` is the name of the config servers' replica set.
 async fn new_cluster(
     config: &str,
+    routing: &Routing,
     targets: &BTreeMap<String, String>,
     begun: bool,
     reporter: &Arc<ProgressReporter>,
@@ -317,7 +319,7 @@ async fn new_cluster(
         let target = reached(uri, begun, reporter).await?;
         match member == config {
             true => of_config = Some(target),
-            false => _ = shards.insert(member.clone(), target),
+            false => _ = shards.insert(routing.shard_named(member).unwrap_or(member).to_owned(), target),
         }
     }
     let config =

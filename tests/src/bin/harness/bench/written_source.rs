@@ -6,7 +6,7 @@ use anyhow::Result;
 use bson::{RawBsonRef, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_dbpath::stream::{self, Batcher, Directory};
-use headwater_dbpath::{Claim, Compressor, Definition, Options, Watch};
+use headwater_dbpath::{Claim, Definition, Options, Watch};
 use headwater_tests::corpus::{self, Kind, Shape};
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use rand::rngs::StdRng;
@@ -35,6 +35,7 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
         at: (1, 1),
         seed: None,
         term: 0,
+        search_indexes: None,
     })?;
     let own = frames(
         &Definition::generated("admin", "system.version", &[]),
@@ -54,10 +55,7 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
     });
     let generated = generated.flatten().inspect(|frame| bytes += frame.len() as u64);
     let claims = [(String::new(), Claim::take(data)?)].into();
-    let options = Options {
-        compressor: Compressor::Snappy,
-        oplog_bytes: 0,
-    };
+    let options = Options::default();
     headwater_dbpath::write(
         &mut std::iter::once(begin)
             .chain(own)
@@ -67,7 +65,9 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
         options,
         &Watch::default(),
     )?;
-    claims.into_values().try_for_each(Claim::commit)?;
+    claims
+        .into_values()
+        .try_for_each(|claim| claim.commit(options.subdirectories))?;
     title(&format!("{shape:?}"), count, total, bytes);
     failure
 }

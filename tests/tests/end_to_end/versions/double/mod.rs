@@ -6,19 +6,16 @@ mod viewless;
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use bson::{Bson, Document, doc};
-use headwater_tests::wire::Wire;
+use headwater_tests::wire::{Wire, answer, receive};
 use headwater_tests::{ReplicaSet, TestEnvironment};
 use mongodb::Client;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::versions::steps::single;
 use dialect::Dialect;
-
-const OP_MSG: i32 = 2013;
 
 /// Changes the reply to a command.
 type Change = Box<dyn FnMut(&Document, &mut Document) + Send>;
@@ -124,39 +121,6 @@ async fn serve(mut caller: TcpStream, server: String, state: Arc<Mutex<State>>) 
             state.dialect.reply(&command, &mut reply);
             (state.change)(&command, &mut reply);
         }
-        let body = reply.to_vec()?;
-        // The header and the flags are five numbers; one byte says that the only section is the body.
-        let header = [i32::try_from(5 * 4 + 1 + body.len())?, 0, id, OP_MSG, 0].map(i32::to_le_bytes);
-        caller.write_all(&[header.as_flattened(), &[0], &body].concat()).await?;
+        answer(&mut caller, id, &reply).await?;
     }
-}
-
-/// Reads a request: its id, and its command. Sequences of documents become arrays of the command.
-async fn receive(caller: &mut TcpStream) -> Result<(i32, Document)> {
-    let mut header = [0; 5];
-    for number in &mut header {
-        *number = caller.read_i32_le().await?;
-    }
-    let [length, id, _, kind, _] = header;
-    ensure!(kind == OP_MSG, "a message of kind {kind}");
-    let mut sections = vec![0; usize::try_from(length)? - size_of_val(&header)];
-    caller.read_exact(&mut sections).await?;
-    let (mut rest, mut command, mut sequences) = (&sections[..], Document::new(), Document::new());
-    while let Some((kind, after)) = rest.split_first() {
-        let length = u32::from_le_bytes(*after.first_chunk().context("a section without a length")?);
-        let section;
-        (section, rest) = after.split_at(length as usize);
-        if *kind == 0 {
-            command = Document::from_reader(section)?;
-            continue;
-        }
-        let name = std::ffi::CStr::from_bytes_until_nul(&section[4..])?.to_str()?;
-        let (mut bytes, mut documents) = (&section[4 + name.len() + 1..], Vec::new());
-        while !bytes.is_empty() {
-            documents.push(Document::from_reader(&mut bytes)?);
-        }
-        sequences.insert(name, documents);
-    }
-    command.extend(sequences);
-    Ok((id, command))
 }

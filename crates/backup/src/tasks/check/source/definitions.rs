@@ -79,6 +79,8 @@ fn differences(mut known: Definitions, listed: Vec<CollectionMeta>) -> BTreeMap<
             },
         );
     }
+    // Agents before 0.4.0 do not list the catalog of search indexes.
+    known.retain(|_, (namespace, _)| !namespace.is_search_catalog());
     for (uuid, (namespace, _)) in known {
         let (what, source) = ("the collection does not exist at the source".to_owned(), None);
         found.insert(

@@ -1,23 +1,28 @@
-//! A mongod on a private temporary directory. Neither outlives the command.
+//! A mongod on a private temporary directory, or on a restored one. Neither the server nor its own files outlive the command.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_dbpath::Subdirectories;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The id of the line "Waiting for connections" in the log of a mongod.
 const READY: &str = r#""id":23016,"#;
-/// Its input ends with the command, even after `kill -9`. The lock file has the id of a running server.
-const CLEANER: &str = r#"read -r _; kill -9 $(cat "$0/data/mongod.lock") && sleep 1; rm -rf "$0""#;
+/// Its input ends with the command, even after `kill -9`. The lock file has the id of a running server. A restored directory
+/// is only linked, so it stays, and its owner gets the files that the server has created.
+const CLEANER: &str = r#"read -r _ || { kill -9 $(cat "$0/data/mongod.lock") && sleep 1; }
+[ -L "$0/data" ] && chown -hR "$(stat -Lc %u:%g "$0/data")" "$0/data/"; rm -rf "$0""#;
 
 /// The server and its directory.
 pub struct Mongod {
@@ -26,7 +31,7 @@ pub struct Mongod {
     pub release: String,
     server: Option<Child>,
     directory: TempDir,
-    _cleaner: Child,
+    cleaner: Child,
 }
 
 impl Mongod {
@@ -68,7 +73,7 @@ impl Mongod {
             .stderr(Stdio::null())
             .spawn();
         Ok(Mongod {
-            _cleaner: cleaner.map_err(|e| file_fault("run", Path::new("sh"), &e))?,
+            cleaner: cleaner.map_err(|e| file_fault("run", Path::new("sh"), &e))?,
             release: version.split('.').take(2).collect::<Vec<_>>().join("."),
             program,
             server: None,
@@ -92,10 +97,36 @@ impl Mongod {
         fs::create_dir(self.data()).map_err(|e| file_fault("make", &self.data(), &e))
     }
 
+    /// Makes a restored directory its data directory. [`Mongod::leave`] ends that.
+    pub fn enter(&self, restored: &Path) -> Outcome {
+        symlink(restored, self.data()).map_err(|e| file_fault("create", &self.data(), &e))
+    }
+
+    /// Shuts the server down cleanly, and leaves nothing in a restored directory that its owner cannot open.
+    pub async fn leave(mut self) -> Outcome {
+        let mut is_clean = true;
+        if let Some(server) = &mut self.server
+            && let Some(process) = server.id().and_then(|id| Pid::from_raw(id as i32))
+        {
+            // It may have ended already.
+            _ = kill_process(process, Signal::TERM);
+            is_clean = server.wait().await.is_ok_and(|status| status.success());
+        }
+        let failure = if is_clean { None } else { Some(self.ended().await) };
+        if let Some(mut input) = self.cleaner.stdin.take() {
+            // Without this word, it would kill whatever process has the id of the server by now.
+            _ = input.write_all(b"stopped\n").await;
+        }
+        _ = self.cleaner.wait().await;
+        failure.map_or(Ok(()), Err)
+    }
+
     /// Starts it without logins, on a socket that only this user can reach. Returns its connection string.
-    pub async fn start_privately(&mut self) -> Outcome<String> {
+    pub async fn start_privately(&mut self, subdirectories: Subdirectories) -> Outcome<String> {
         let socket = self.directory.path().join("s.sock");
-        self.start(&[OsStr::new("--bind_ip"), socket.as_os_str()]).await?;
+        let mut arguments = vec![OsString::from("--bind_ip"), socket.clone().into()];
+        arguments.extend(subdirectories.arguments().map(OsString::from));
+        self.start(&arguments).await?;
         Ok(format!(
             "mongodb://{}.sock",
             utf8_percent_encode(&socket.with_extension("").to_string_lossy(), NON_ALPHANUMERIC)

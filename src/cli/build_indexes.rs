@@ -1,0 +1,114 @@
+//! `headwater build-indexes`, which completes a restore to data directories.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_dbpath::{PENDING_INDEXES, SEARCH_INDEXES};
+use headwater_restore::dbpath::pending_indexes;
+use headwater_restore::load::{LoadFault, Target, build_indexes, create_search_index};
+use headwater_restore::search::SearchIndex;
+use serde_json::json;
+
+use crate::cli::past::printable;
+use crate::cli::{typed, uri};
+use crate::output::Format;
+
+/// Complete the indexes of a restored data directory; exit code 0 means that it is usable.
+#[derive(Clone, Debug, Args)]
+#[command(before_help = "Examples:\n  headwater build-indexes /var/lib/mongodb --to-uri mongodb://localhost:27017\n")]
+pub struct BuildIndexes {
+    /// Directories that `restore --to-dbpath` has written
+    #[arg(value_name = "DIR", required = true, value_parser = typed::path())]
+    directories: Vec<PathBuf>,
+    /// Connection string of the server, replica set or mongos that serves these directories; omit the password to be
+    /// prompted
+    #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
+    #[arg(required_unless_present = "to_uri_file")]
+    to_uri: Option<String>,
+    /// Read --to-uri from this file; - for standard input
+    #[arg(long, value_name = "FILE")]
+    to_uri_file: Option<PathBuf>,
+}
+
+impl BuildIndexes {
+    /// Runs the command.
+    pub async fn run(self, format: Format) -> Outcome {
+        let uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
+        let uri = uri::TARGET.with_password(uri.unwrap_or_default())?;
+        let target = Target::new(&uri, 1).await.map_err(server_failure)?;
+        let (mut left_out, mut search_indexes) = (Vec::new(), Vec::new());
+        for directory in &self.directories {
+            left_out.extend(build_pending(directory, &target, "").await?);
+            // The directories of a cluster all have the same ones.
+            let file = listed(directory, SEARCH_INDEXES)?;
+            if search_indexes.is_empty() && !file.is_empty() {
+                let read = serde_json::from_slice::<Vec<SearchIndex>>(&file);
+                search_indexes = read.map_err(|e| malformed(directory, SEARCH_INDEXES, &e))?;
+            }
+        }
+        for index in &search_indexes {
+            let why = create_search_index(&target, index).await.map_err(server_failure)?;
+            left_out.extend(why.map(|why| format!("{index}: {why}")));
+        }
+        let of_search = match search_indexes.len() {
+            0 => "",
+            _ => " mongot fills the search indexes in the background.",
+        };
+        format.print(&json!({ "left_out": left_out }), |_| match left_out.is_empty() {
+            true => format!("All indexes of the backup are built.{of_search}"),
+            false => left_out
+                .iter()
+                .map(|line| format!("left out: {}\n", printable(line)))
+                .collect(),
+        })?;
+        match left_out.len() {
+            0 => Ok(()),
+            count => {
+                let failure = Failure::new(
+                    Exit::Incomplete,
+                    format!("the server has rejected {count} of the indexes"),
+                );
+                Err(failure.help("fix the causes above, such as duplicate keys, and run this command again"))
+            }
+        }
+    }
+}
+
+/// A file that a restore leaves in a directory; empty if it had nothing to list.
+fn listed(directory: &Path, file: &str) -> Outcome<Vec<u8>> {
+    let path = directory.join(file);
+    match std::fs::read(&path) {
+        Err(e) if e.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Ok(Vec::new()),
+        read => read.map_err(|e| {
+            file_fault("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
+        }),
+    }
+}
+
+fn malformed(directory: &Path, file: &str, error: &dyn std::error::Error) -> Failure {
+    Failure::new(Exit::Failed, format!("{}: {error}", directory.join(file).display()))
+}
+
+/// Builds the indexes that a directory lists, and returns those that the server has rejected. `set` is the replica set of a
+/// directory whose server runs as a standalone.
+pub async fn build_pending(directory: &Path, target: &Target, set: &str) -> Outcome<Vec<String>> {
+    let chosen =
+        pending_indexes(&listed(directory, PENDING_INDEXES)?).map_err(|e| malformed(directory, PENDING_INDEXES, &e))?;
+    let begins = |name: &str| eprintln!("building indexes of {}", printable(name));
+    build_indexes(&chosen, target, set, begins)
+        .await
+        .map_err(server_failure)
+}
+
+/// The failure of work on a server.
+pub fn server_failure(fault: LoadFault) -> Failure {
+    let exit = match fault {
+        LoadFault::Uri { .. } => Exit::Usage,
+        LoadFault::Unfit { .. } => Exit::Conflict,
+        _ => Exit::Failed,
+    };
+    Failure::new(exit, fault.to_string())
+}
