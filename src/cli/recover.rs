@@ -7,12 +7,14 @@ use headwater_backup::recovery::NOT_READ;
 use headwater_backup::recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
-use headwater_config::keys as settings_keys;
+use headwater_config::{Settings, keys as settings_keys};
+use headwater_protocol::redact;
 use headwater_store::backend::open::Access;
 use headwater_store::markers::KNOCK_ANSWERED_WITHIN;
 use serde::Serialize;
 
 use crate::cli::global::Global;
+use crate::cli::past::quoted;
 use crate::cli::{daemon, typed};
 use crate::output::{Format, table};
 use crate::recover::{self, Recovery};
@@ -128,13 +130,7 @@ impl Recover {
         keys::keep_of_cluster(&settings.dir, &cluster_key)?;
         print_report(format, &plan.report, Some((&begun.cluster, settings.dir.as_path())))?;
         if format == Format::Table {
-            let scheme = if settings.tls.is_some() { "https" } else { "http" };
-            let listen = settings.listen;
-            let store = settings.store.to_string();
-            eprintln!(
-                "{}",
-                next(&settings.dir, scheme, &listen.to_string(), &store, &plan.report)
-            );
+            eprintln!("{}", self.next(&settings, &plan.report));
         }
         completeness(&plan.report)
     }
@@ -239,21 +235,67 @@ fn set_row(set: &SetReport) -> Vec<String> {
     ]
 }
 
-fn next(dir: &Path, scheme: &str, listen: &str, store: &str, report: &Report) -> String {
-    let mut out = format!(
-        "\nThe new cluster is created. next:\n  headwater daemon --dir {dir} --listen {listen} --store {store}\n  \
-         headwater agent --service {scheme}://{listen} --key-file {agent}\n\
-         Keys are new: {admin} for you, {agent} for agents, {cluster} for the daemons that join.",
-        dir = dir.display(),
-        agent = keys::agent_file(dir).display(),
-        admin = keys::admin_file(dir).display(),
-        cluster = keys::cluster_file(dir).display(),
-    );
-    for deployment in report.deployments.iter().filter(|deployment| deployment.needs_source) {
-        out += &format!(
-            "\nThe store keeps no passwords: HEADWATER_SOURCE_URI=mongodb://… headwater deployment add {}",
-            deployment.name
+impl Recover {
+    /// The commands that start the new cluster. The daemon gets the options of this command, and finds the rest where this did.
+    fn next(&self, settings: &Settings, report: &Report) -> String {
+        let (dir, path) = (&settings.dir, |path: &Path| path.display().to_string());
+        let line = |command: &str, options: &[(&str, Option<String>)]| {
+            let given = options
+                .iter()
+                .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
+            format!("  headwater {command}{}", given.collect::<String>())
+        };
+        let store = self.store.as_deref().map(|store| {
+            if store.contains('@') || store.to_lowercase().contains("password=") {
+                redact::text(store)
+            } else {
+                store.to_owned()
+            }
+        });
+        let has_secret = store != self.store;
+        let daemon = line(
+            "daemon",
+            &[
+                ("--config", self.config.as_deref().map(path)),
+                ("--dir", Some(path(dir))),
+                ("--listen", Some(settings.listen.to_string())),
+                ("--store", store),
+                ("--master-key-file", self.master_key_file.as_deref().map(path)),
+            ],
         );
+        let scheme = if settings.tls.is_some() { "https" } else { "http" };
+        let address = if settings.listen.ip().is_unspecified() {
+            format!("localhost:{}", settings.listen.port())
+        } else {
+            settings.listen.to_string()
+        };
+        let agent = line(
+            "agent",
+            &[
+                ("--service", Some(format!("{scheme}://{address}"))),
+                ("--key-file", Some(path(&keys::agent_file(dir)))),
+                (
+                    "--ca-file",
+                    settings.tls.as_ref().and_then(|tls| tls.ca.as_deref()).map(path),
+                ),
+            ],
+        );
+        let mut out = format!(
+            "\nThe new cluster is created. next:\n{daemon}\n{agent}\n\
+         Keys are new: {} for you, {} for agents, {} for the daemons that join.",
+            keys::admin_file(dir).display(),
+            keys::agent_file(dir).display(),
+            keys::cluster_file(dir).display(),
+        );
+        if has_secret {
+            out += "\nReplace *** with the credentials of the store.";
+        }
+        for deployment in report.deployments.iter().filter(|deployment| deployment.needs_source) {
+            out += &format!(
+                "\nThe store keeps no passwords: HEADWATER_SOURCE_URI=mongodb://… headwater deployment add {}",
+                deployment.name
+            );
+        }
+        out
     }
-    out
 }

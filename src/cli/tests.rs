@@ -84,6 +84,51 @@ fn every_example_in_every_help_is_a_command_that_parses() {
     assert!(seen > 20, "only {seen} examples were found");
 }
 
+/// The text of all Rust files below a directory, without comments and with the lines of each string joined.
+fn code_below(directory: &std::path::Path) -> String {
+    let of_entry = |entry: std::io::Result<std::fs::DirEntry>| match entry.unwrap().path() {
+        path if path.is_dir() => code_below(&path),
+        path if path.extension().is_some_and(|end| end == "rs") && !path.ends_with("tests.rs") => {
+            let text = std::fs::read_to_string(path).unwrap();
+            let lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+            lines
+                .map(|line| line.strip_suffix('\\').map_or(format!("{line}\n"), str::to_owned))
+                .collect()
+        }
+        _ => String::new(),
+    };
+    std::fs::read_dir(directory).unwrap().map(of_entry).collect()
+}
+
+#[test]
+fn every_command_that_a_message_names_exists_with_its_options() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let code = ["src", "actors", "cluster", "config", "crates"]
+        .map(|directory| code_below(&root.join(directory)))
+        .concat();
+    let (mut all, mut seen) = (Cli::command(), 0);
+    all.build();
+    for advice in code
+        .split("`headwater ")
+        .skip(1)
+        .filter_map(|rest| rest.split(['`', '\n']).next())
+    {
+        let mut command = &all;
+        for word in advice.split(' ') {
+            if let Some(flag) = word.strip_prefix("--").and_then(|flag| flag.split(['=', '{']).next()) {
+                let has_it = |option: &clap::Arg| option.get_long() == Some(flag);
+                assert!(command.get_arguments().any(has_it), "headwater {advice}: {word}");
+            } else if command.has_subcommands() && word.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
+                command = command
+                    .find_subcommand(word)
+                    .unwrap_or_else(|| panic!("headwater {advice}: {word}"));
+            }
+        }
+        seen += 1;
+    }
+    assert!(seen > 100, "only {seen} commands were found");
+}
+
 #[test]
 fn every_command_with_something_to_say_leads_with_examples() {
     let all = Cli::command();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use bson::doc;
-use headwater_tests::opened::Opened;
+use headwater_tests::opened::{Opened, output_of};
 use headwater_tests::until;
 use headwater_tests::verification::compare;
 use mongodb::Client;
@@ -52,6 +52,8 @@ async fn a_genuine_server_answers_a_reader_and_disappears() -> Result<()> {
             .get_bool("ttlMonitorEnabled")?
     );
     ensure!(format!("{:?}", fill(&client, "new", 0..1).await).contains("not authorized"));
+    let dump = std::process::Command::new(xtask::tools::program("mongodump")?);
+    output_of(dump, &["--uri", &opened.uri, "--out", &case.path("dump")?]).await?;
     let stranger = Client::with_uri_str(format!("mongodb://{}", opened.address())).await?;
     ensure!(format!("{:?}", count(&stranger, "shop", "orders").await).contains("requires authentication"));
 

@@ -2,6 +2,7 @@
 //! callers, and the way back from the loss of daemons.
 
 mod actors;
+mod advice;
 mod agent_routes;
 mod apply;
 mod callers;
