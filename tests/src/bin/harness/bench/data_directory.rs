@@ -8,12 +8,17 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::opened::output_of;
 use headwater_tests::{Headwater, Mongod, MongodSpec, ReplicaSet, Scope, TestEnvironment, contents, corpus, usage};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use super::report::{gb, now, row};
 use super::{CACHE_MIB, until_stored};
 
 /// The short ways are measured so often; mongorestore takes long enough to even out by itself.
 const ROUNDS: usize = 3;
+const CHAT: &str = "chat";
+/// At scale 1. A server needs about two minutes for the text index of so many.
+const MESSAGES: f64 = 1_000_000.0;
 
 /// Every target is a standalone server, which spares mongorestore the oplog.
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
@@ -65,6 +70,67 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
             ),
         );
     }
+    Ok(())
+}
+
+/// The same for chat messages with indexes that only a server can build: `--mongod` against mongorestore.
+pub async fn measure_server_built(
+    env: &TestEnvironment,
+    source: &ReplicaSet,
+    headwater: &Headwater,
+    scale: f64,
+) -> Result<()> {
+    let (database, mut rng) = (source.client().database(CHAT), StdRng::seed_from_u64(1));
+    let count = (MESSAGES * scale) as u32;
+    let message = |id: u32| {
+        let words: Vec<String> = (0..20).map(|_| format!("word{}", rng.gen_range(0..20_000))).collect();
+        let place = [rng.gen_range(-180.0..180.0), rng.gen_range(-90.0..90.0)];
+        doc! { "_id": id, "mail": format!("User{id}@example.org"), "text": words.join(" "), "place": place.to_vec() }
+    };
+    database
+        .collection("messages")
+        .insert_many((0..count).map(message))
+        .await?;
+    let indexes = vec![
+        doc! { "key": { "mail": 1 }, "name": "mail", "unique": true, "collation": { "locale": "en", "strength": 2 } },
+        doc! { "key": { "text": "text" }, "name": "text" },
+        doc! { "key": { "place": "2dsphere" }, "name": "place" },
+    ];
+    database
+        .run_command(doc! { "createIndexes": "messages", "indexes": indexes })
+        .await?;
+    let end = source.mark("chat").await?;
+    until_stored(headwater, end).await?;
+    let peer = {
+        let folder = tempfile::tempdir_in(env.path())?;
+        let target = taking_writes(folder.path()).await?;
+        mongorestore_of(env, source, CHAT, &target.uri()).await?
+    };
+    let (folder, programs) = (
+        tempfile::tempdir_in(env.path())?,
+        xtask::mongod::install(source.release())?,
+    );
+    let (data, began) = (folder.path().join("data"), now());
+    let (at, only) = (end.to_string(), format!("{CHAT}.*"));
+    let restore = [
+        "restore",
+        "bench",
+        "--at",
+        &at,
+        "--ns-include",
+        &only,
+        "--mongod",
+        &programs.to_string_lossy(),
+    ];
+    headwater
+        .json(&[&restore[..], &["--to-dbpath", &data.to_string_lossy()]].concat())
+        .await?;
+    drop(taking_writes(folder.path()).await?);
+    let seconds = began.elapsed().as_secs_f64();
+    row(
+        &format!("**data directory** of {count} messages with a unique collated, a text and a 2dsphere index"),
+        format!("{seconds:.1} s = {:.2} × mongorestore ({peer:.1} s)", seconds / peer),
+    );
     Ok(())
 }
 
@@ -126,12 +192,16 @@ pub async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f
 
 /// Returns the seconds of a restore from an uncompressed dump into a running server.
 pub async fn mongorestore(env: &TestEnvironment, source: &ReplicaSet, target: &str) -> Result<f64> {
+    mongorestore_of(env, source, corpus::DATABASE, target).await
+}
+
+async fn mongorestore_of(env: &TestEnvironment, source: &ReplicaSet, database: &str, target: &str) -> Result<f64> {
     let folder = tempfile::tempdir_in(env.path())?;
     let dump = folder.path().join("dump").display().to_string();
     let tool = |name: &str| xtask::tools::program(name).map(std::process::Command::new);
     output_of(
         tool("mongodump")?,
-        &["--uri", &source.uri(), "--db", corpus::DATABASE, "--out", &dump],
+        &["--uri", &source.uri(), "--db", database, "--out", &dump],
     )
     .await?;
     output_of(std::process::Command::new("sync"), &["-f", &dump]).await?;

@@ -104,7 +104,12 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
     if wanted("restore") {
         restore(&env, &source, &mut headwater).await?;
     }
-    memory(&mut headwater, "peak of the run")
+    memory(&mut headwater, "peak of the run")?;
+    if wanted("dbpath") {
+        // Last, since it adds data.
+        data_directory::measure_server_built(&env, &source, &headwater, scale).await?;
+    }
+    Ok(())
 }
 
 /// Daemon and agent with the complete backup `bench`, for a run that does not measure the initial sync.
