@@ -73,7 +73,7 @@ impl Handler<WriteImage> for OplogApply {
     type Result = ();
 
     fn handle(&mut self, WriteImage(request): WriteImage, ctx: &mut Context<Self>) {
-        self.tell(ctx, |work| work.images.push(request));
+        self.tell(ctx, |work| work.request_image(request));
     }
 }
 

@@ -15,6 +15,7 @@ use headwater_oplog::raw;
 use headwater_oplog::record::Record;
 use headwater_protocol::agent::CollectionMeta;
 
+use crate::compact::Surveyed;
 use crate::live::is_users;
 use crate::memtable::Table;
 use crate::tree::Root;
@@ -62,8 +63,9 @@ pub struct Collection {
     /// The state of a capped collection whenever its source began to log removals. It is kept until the documents that
     /// the source had removed by then are found; see [`crate::Head::trim_capped`].
     pub(crate) held: Vec<Collection>,
-    /// The number of layers that the last survey found too costly to compact; 0 if none.
-    pub(crate) surveyed: usize,
+    pub(crate) surveyed: Surveyed,
+    /// How many layers it had when it was opened or last cleared.
+    pub(crate) inherited: usize,
     /// Lost subtrees that scans and lookups take for empty, while their ranges are read from the source again. A change that
     /// no longer fits its document then gives no document. Set only during a call; see [`crate::Head::as_if_without`].
     pub(crate) omitted: Option<Arc<BTreeSet<BlockId>>>,
@@ -190,6 +192,7 @@ impl Collection {
             indexes,
             mixed_schema,
             next_place,
+            inherited: layers.len(),
             layers,
             frozen: Vec::new(),
             active: Table::default(),
@@ -197,7 +200,7 @@ impl Collection {
             generation,
             held: Vec::new(),
             omitted: None,
-            surveyed: 0,
+            surveyed: Surveyed::default(),
         }
     }
 
@@ -344,7 +347,7 @@ impl Collection {
         self.tally = self.tally.map(|_| Tally::default());
         self.documents = 0;
         self.generation = generation;
-        self.surveyed = 0;
+        (self.surveyed, self.inherited) = (Surveyed::default(), 0);
     }
 
     /// The place of a new document in natural order.

@@ -3,11 +3,10 @@
 //! A *full* compaction makes one plain layer of the whole stack. Key ranges without changes keep their blocks, which
 //! are not read. It is done if the bytes that it must rewrite are at most a few times the bytes of change. A *survey*
 //! finds that out by comparing the keys of the changes with the interior nodes of the bottom layer. If it would cost
-//! too much, the layers stay until there are too many. Then the layers above the bottom are merged with each other, if
-//! they are still small compared to it.
+//! too much, only the newest layers are merged with each other, by size tiers (`tiers.rs`).
 //!
-//! Layers are immutable, so entries can be applied during a compaction. If the collection was cleared, dropped or
-//! compacted otherwise in the meantime, the result is dropped.
+//! Layers are immutable, so entries can be applied, images be written and newer layers be merged during a compaction. If
+//! the collection was cleared, dropped or compacted otherwise in the meantime, the result is dropped.
 
 use std::sync::Arc;
 
@@ -22,6 +21,7 @@ use crate::error::HeadError;
 use crate::identity;
 use crate::merge::{Merge, Run, Step, Value};
 use crate::stack;
+use crate::tiers;
 use crate::touched;
 use crate::tree::{self, Expected, TreeWriter};
 use crate::yield_budget::YieldBudget;
@@ -33,7 +33,28 @@ pub struct CompactionJob {
     pub(crate) generation: u64,
     capped: bool,
     layers: Vec<Layer>,
-    is_forced: bool,
+    scope: Scope,
+}
+
+/// Which layers a job may merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    /// All, at any cost.
+    Forced,
+    /// All if that is cheap, and otherwise a tier. With changes of up to `costly_bytes` it is taken to be too costly.
+    ByCost { costly_bytes: u64 },
+    /// Those from this one on.
+    Tier { from: usize },
+}
+
+/// What the last compaction of a collection has found.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Surveyed {
+    /// The number of layers with which nothing more is to be done; 0 if none.
+    pub layers: usize,
+    /// Up to so many bytes of change, no further survey is made. A survey reads a part of all changes, so one after every
+    /// flush would cost the square of their number.
+    pub costly_bytes: u64,
 }
 
 /// The result of a compaction; for [`crate::Head::finish_compaction`].
@@ -41,10 +62,14 @@ pub struct CompactionJob {
 pub struct CompactionResult {
     pub(crate) collection: CollectionUuid,
     pub(crate) generation: u64,
-    /// The layers that it started from.
+    /// The layers that it merged, or all that it looked at.
     pub(crate) before: Vec<Layer>,
+    /// Whether they begin with the bottom.
+    pub(crate) has_bottom: bool,
     /// The layers that replace them; `None` if they stay for now.
     pub(crate) after: Option<Vec<Layer>>,
+    /// See [`Surveyed::costly_bytes`]; `None` if a full compaction was not considered.
+    pub(crate) costly_bytes: Option<u64>,
     /// Documents that the oplog changes but that were never read. The compaction drops their changes.
     pub missing: Vec<MissingDocument>,
 }
@@ -65,23 +90,41 @@ impl CompactionJob {
     /// A compaction if it is worth its cost; `None` if there is nothing to gain, or nothing changed since the last
     /// survey.
     pub(crate) fn by_cost(collection: &Collection) -> Option<CompactionJob> {
-        let worth = !stack_is_settled(&collection.layers) && collection.surveyed != collection.layers.len();
-        worth.then(|| CompactionJob::of(collection, false))
+        let Surveyed { layers, costly_bytes } = collection.surveyed;
+        let worth = !stack_is_settled(&collection.layers) && layers != collection.layers.len();
+        worth.then(|| CompactionJob::of(collection, Scope::ByCost { costly_bytes }))
     }
 
     /// A full compaction at any cost; `None` if the stack is settled.
     pub(crate) fn forced(collection: &Collection) -> Option<CompactionJob> {
-        (!stack_is_settled(&collection.layers)).then(|| CompactionJob::of(collection, true))
+        (!stack_is_settled(&collection.layers)).then(|| CompactionJob::of(collection, Scope::Forced))
     }
 
-    fn of(collection: &Collection, whatever_the_cost: bool) -> CompactionJob {
+    /// The merge of a tier above the `fixed` lowest layers, if one is due.
+    pub(crate) fn above(collection: &Collection, fixed: usize) -> Option<CompactionJob> {
+        let from = tier(&collection.layers, fixed).filter(|_| collection.surveyed.layers != collection.layers.len())?;
+        Some(CompactionJob::of(collection, Scope::Tier { from }))
+    }
+
+    fn of(collection: &Collection, scope: Scope) -> CompactionJob {
         CompactionJob {
             collection: collection.uuid(),
             generation: collection.generation,
             capped: collection.is_capped(),
             layers: collection.layers.clone(),
-            is_forced: whatever_the_cost,
+            scope,
         }
+    }
+
+    /// Whether it may rewrite the bottom layer.
+    pub(crate) fn may_be_full(&self) -> bool {
+        !matches!(self.scope, Scope::Tier { .. })
+    }
+
+    /// How many of the lowest layers of its collection no other job may take while it runs.
+    pub(crate) fn reserved(&self, collection: &Collection) -> usize {
+        let is_newest = |layer: &Layer| Some(layer) == self.layers.last();
+        collection.layers.iter().rposition(is_newest).map_or(0, |at| at + 1)
     }
 
     /// The collection to compact.
@@ -111,44 +154,59 @@ impl CompactionJob {
     /// Runs the compaction. After an error the head is unchanged.
     pub async fn run(self, blocks: Arc<dyn Blocks>) -> Result<CompactionResult, HeadError> {
         let mut missing = Vec::new();
-        let after = match self.compacted(&blocks, &mut missing).await {
+        let merged = match self.compacted(&blocks, &mut missing).await {
             // A lost block must not stop the head. The layers stay until its range was read from the source again.
-            Err(error) if error.is_loss() && !self.is_forced => {
+            Err(error) if error.is_loss() && self.scope != Scope::Forced => {
                 missing.clear();
                 None
             }
-            after => after?,
+            merged => merged?,
         };
-        let CompactionJob {
-            collection,
-            generation,
-            layers: before,
-            ..
-        } = self;
+        let from = match (&merged, self.scope) {
+            (&Some((from, _)), _) | (None, Scope::Tier { from }) => from,
+            (None, _) => 0,
+        };
+        let costly_bytes = match self.scope {
+            Scope::Tier { .. } => None,
+            _ if matches!(merged, Some((0, _))) => Some(0),
+            Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
+            _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
+        };
         Ok(CompactionResult {
-            collection,
-            generation,
-            before,
-            after,
+            collection: self.collection,
+            generation: self.generation,
+            before: self.layers[from..].to_vec(),
+            has_bottom: from == 0,
+            after: merged.map(|(_, after)| after),
+            costly_bytes,
             missing,
         })
     }
 
+    /// The first layer that was merged, and what replaces the layers from there on.
     async fn compacted(
         &self,
         blocks: &Arc<dyn Blocks>,
         missing: &mut Vec<MissingDocument>,
-    ) -> Result<Option<Vec<Layer>>, HeadError> {
-        if let Some(expected) = self.survey(blocks, self.budget()).await? {
-            return self.merged(blocks, 0, expected, missing).await.map(Some);
-        }
-        if !self.must_shrink() {
+    ) -> Result<Option<(usize, Vec<Layer>)>, HeadError> {
+        let from = match self.scope {
+            Scope::Tier { from } => Some(from),
+            _ => match self.survey(blocks).await? {
+                Some(expected) => return Ok(Some((0, self.merged(blocks, 0, expected, missing).await?))),
+                None => tier(&self.layers, 0),
+            },
+        };
+        let Some(from) = from else {
             return Ok(None);
+        };
+        match self.merged(blocks, from, Expected::Some, missing).await {
+            // The changes of one document no longer fit into a block. Only the document itself takes them up.
+            Err(HeadError::TooLarge(_)) if self.may_be_full() && self.must_shrink() => {
+                Ok(Some((0, self.merged(blocks, 0, Expected::Some, missing).await?)))
+            }
+            Err(HeadError::TooLarge(_)) => Ok(None),
+            after => Ok(Some((from, after?))),
         }
-        if let Some(after) = self.merged_changes(blocks).await? {
-            return Ok(Some(after));
-        }
-        self.merged(blocks, 0, Expected::Some, missing).await.map(Some)
     }
 
     /// Whether the stack has so many layers that they are merged at any cost.
@@ -165,35 +223,20 @@ impl CompactionJob {
         self.layers[0].plain && self.bytes_of_change() < self.layers[0].root.bytes / limits::COMPACT_CHEAP_FACTOR
     }
 
-    /// The bytes of the bottom layer that the changes are worth rewriting.
-    fn budget(&self) -> u64 {
-        match self.is_forced {
-            true => u64::MAX,
-            false => limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64,
+    /// The leaves of the bottom layer that the changes touch; `None` if they are not worth rewriting.
+    async fn survey(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Expected>, HeadError> {
+        // Larger changes are worth the whole layer, and touch consecutive leaves or none.
+        if !self.changes_are_small() {
+            return Ok(Some(Expected::Some));
         }
-    }
-
-    /// The leaves of the bottom layer that the changes touch; `None` if they have more than `budget` bytes.
-    async fn survey(&self, blocks: &Arc<dyn Blocks>, budget: u64) -> Result<Option<Expected>, HeadError> {
-        match &self.layers[..] {
-            // Larger changes are worth the whole layer, and touch consecutive leaves or none.
-            [bottom, upper @ ..] if self.changes_are_small() => {
-                let changes = merge(blocks, upper, Expected::Some);
-                let touched = touched::survey(blocks, &bottom.root, changes, budget).await?;
-                Ok((touched.bytes <= budget).then_some(Expected::Listed(touched.leaves)))
-            }
-            _ => Ok(Some(Expected::Some)),
-        }
-    }
-
-    /// The stack with its changes merged with each other. `None` if the changes of one document no longer fit into a
-    /// block.
-    async fn merged_changes(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Vec<Layer>>, HeadError> {
-        match self.merged(blocks, 1, Expected::Some, &mut Vec::new()).await {
-            Ok(upper) => Ok(Some(self.layers[..1].iter().cloned().chain(upper).collect())),
-            Err(HeadError::TooLarge(_)) => Ok(None),
-            Err(other) => Err(other),
-        }
+        let budget = match self.scope {
+            Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => return Ok(None),
+            Scope::Forced => u64::MAX,
+            _ => limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64,
+        };
+        let changes = merge(blocks, &self.layers[1..], Expected::Some);
+        let touched = touched::survey(blocks, &self.layers[0].root, changes, budget).await?;
+        Ok((touched.bytes <= budget).then_some(Expected::Listed(touched.leaves)))
     }
 
     /// The layers from `from` on, merged into one. If that includes the bottom, the result has whole documents only.
@@ -267,6 +310,10 @@ impl CompactionJob {
     }
 }
 
+fn tier(layers: &[Layer], fixed: usize) -> Option<usize> {
+    tiers::due_from(&Vec::from_iter(layers.iter().map(|layer| layer.root.bytes)), fixed)
+}
+
 fn merge(blocks: &Arc<dyn Blocks>, layers: &[Layer], expected: Expected) -> Merge<Record> {
     let cursors = tree::cursors(blocks, layers.iter().map(|layer| &layer.root), None, expected);
     Merge::new(cursors.into_iter().map(Run::Tree).collect())
@@ -291,7 +338,7 @@ mod tests {
             generation: 0,
             capped: false,
             layers: vec![Layer { root, plain: false }; layers],
-            is_forced: false,
+            scope: Scope::Forced,
         }
     }
 

@@ -30,6 +30,7 @@ pub mod repair;
 pub mod scan;
 mod sort_key;
 mod stack;
+mod tiers;
 mod touched;
 pub mod tree;
 mod yield_budget;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use headwater_model::{CollectionUuid, Namespace, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
@@ -211,7 +212,8 @@ pub(crate) fn runs(
     layers.chain(in_memory).collect()
 }
 
-/// Everything that the stack holds for one document; `None` if nothing. Reads no deeper than necessary.
+/// Everything that the stack holds for one document; `None` if nothing. What lies below its newest whole version is ignored,
+/// even if it is lost.
 pub(crate) async fn known(
     blocks: &Arc<dyn Blocks>,
     collection: &Collection,
@@ -222,21 +224,21 @@ pub(crate) async fn known(
     let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0)).collect();
     let mut known: Option<Record> = None;
     let mut in_memory = in_memory.into_iter();
-    let mut layers = collection.layers.iter().rev();
+    let find = |at: usize| async move {
+        let cursor = Cursor::new(blocks.clone(), Some(&collection.layers[at].root), Some(key.0.clone()));
+        let mut cursor = cursor.omitting(collection.omitted.clone());
+        let found = cursor.find(&key.0).await;
+        found.map_err(|error| error.at(uuid, collection.namespace(), cursor.hole().as_ref()))
+    };
+    let newest_first = stream::iter((0..collection.layers.len()).rev());
+    let mut in_layers = newest_first.map(find).buffered(limits::LOOKUP_LAYERS_AT_ONCE);
     while !matches!(known, Some(Record::Document { .. } | Record::Deleted)) {
         let older = match in_memory.next() {
             Some(record) => record,
-            None => match layers.next() {
+            None => match in_layers.next().await.transpose()? {
                 None => break,
-                Some(layer) => {
-                    let cursor = Cursor::new(blocks.clone(), Some(&layer.root), Some(key.0.clone()));
-                    let mut cursor = cursor.omitting(collection.omitted.clone());
-                    let found = cursor.find(&key.0).await;
-                    match found.map_err(|error| error.at(uuid, collection.namespace(), cursor.hole().as_ref()))? {
-                        Some(value) => stack::decoded(uuid, &value)?,
-                        None => continue,
-                    }
-                }
+                Some(None) => continue,
+                Some(Some(value)) => stack::decoded(uuid, &value)?,
             },
         };
         known = Some(match known.take() {

@@ -136,8 +136,15 @@ pub const STORE_SILENT_S: u64 = 30;
 pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
 /// Replica sets of other owners whose pack indexes a daemon keeps between requests; each has a block cache too.
 pub const READERS_KEPT: usize = 16;
-/// The most layers of a head before it must be compacted.
-pub const STACK_MAX_LAYERS: usize = 8;
+/// Layers of similar size that are merged into one. More would write less, and make every read slower.
+pub const TIER_LAYERS: usize = 4;
+/// The most layers of a collection before it must be compacted. Tiers need 29 for a year of one flush a minute.
+pub const STACK_MAX_LAYERS: usize = 32;
+/// Compactions of one head that run at once. While one takes hours, the second merges the layers that pile up above it, and the
+/// third those above the second.
+pub const COMPACTIONS_AT_ONCE: usize = 3;
+/// Layers in which a lookup searches at once, since each search waits for a few reads in turn.
+pub const LOOKUP_LAYERS_AT_ONCE: usize = 16;
 /// The most slices or layers that are merged at once; for each, one block or one slice is in memory.
 pub const MERGE_FAN_IN: usize = 64;
 /// Pending changes of one document are one record. At this size the memtable is frozen, so that a record fits into a
@@ -168,7 +175,7 @@ pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
 /// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
 pub const READ_AHEAD_LISTED_MAX: usize = 500_000;
-/// Small collections that are compacted in one batch. An image waits for it: about a second on a distant bucket.
+/// Small collections that are compacted in one batch. A groom waits for it: about a second on a distant bucket.
 pub const COMPACTED_TOGETHER_MAX: usize = 256;
 /// Small collections that are compacted at once, so that they do not each wait for a bucket.
 pub const COLLECTIONS_AT_ONCE: usize = 16;

@@ -364,7 +364,11 @@ pub(crate) async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
         let blocks = head.blocks();
         flush_memtable(head, &blocks).await?;
         // The head is read once, which merges its layers anyway.
-        for job in head.plan_compaction().into_iter().filter(CompactionJob::must_shrink) {
+        for job in head
+            .plan_compaction_of_new_layers()
+            .into_iter()
+            .filter(CompactionJob::must_shrink)
+        {
             let done = job.run(blocks.clone()).await?;
             head.finish_compaction(done);
         }

@@ -21,7 +21,7 @@ pub struct WrittenImage {
 pub struct ImageRequest {
     /// The image must include everything up to this position; it may include more.
     pub at_least: Ts,
-    /// Whether the image becomes a snapshot, from which stored bytes are counted anew.
+    /// Whether the image becomes a snapshot, from which stored bytes are counted anew. Otherwise it is for a groom.
     pub is_snapshot: bool,
     /// Where the image is sent.
     pub answer: oneshot::Sender<WrittenImage>,

@@ -31,7 +31,9 @@ pub struct HeadStore {
     /// its budget.
     pub head: Head,
     flush: Option<Running<FlushResult>>,
-    compaction: Option<Running<Vec<CompactionResult>>>,
+    /// The running compactions, oldest first.
+    compactions: Vec<Compaction>,
+    compactions_begun: u64,
     missing: Vec<MissingDocument>,
     /// The store's count of written bytes at the last snapshot, or when this head was opened.
     written_at_last_snapshot: u64,
@@ -42,6 +44,14 @@ pub struct HeadStore {
 }
 
 type Running<T> = Task<Result<T, HeadError>>;
+
+/// A batch of compactions that runs.
+struct Compaction {
+    /// How many had begun before it.
+    number: u64,
+    jobs: Vec<CompactionJob>,
+    task: Option<Running<Vec<CompactionResult>>>,
+}
 
 /// The result of background work that has ended; `None` while it runs.
 fn ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, Fault>> {
@@ -71,7 +81,8 @@ impl HeadStore {
             _alive: alive,
             head,
             flush: None,
-            compaction: None,
+            compactions: Vec::new(),
+            compactions_begun: 0,
             missing: Vec::new(),
             written_at_last_snapshot,
             last_snapshot_attempt: None,
@@ -100,7 +111,10 @@ impl HeadStore {
         if let Some(done) = flushed {
             self.head.finish_flush(done?);
         }
-        if let Some(done) = ended(&mut self.compaction) {
+        let tasks = self.compactions.iter_mut().map(|compaction| &mut compaction.task);
+        let results: Vec<_> = tasks.filter_map(ended).collect();
+        self.compactions.retain(|compaction| compaction.task.is_some());
+        for done in results {
             self.finish_compaction(done?);
         }
         if self.flush.is_none()
@@ -109,11 +123,11 @@ impl HeadStore {
         {
             self.flush = Some(self.start_flush(job));
         }
-        if self.compaction.is_none()
-            && self.flush.is_none()
-            && let Some(jobs) = CompactionJob::batches(self.head.plan_compaction()).next()
-        {
-            self.compaction = Some(self.start_compaction(jobs));
+        if self.compactions.len() < limits::COMPACTIONS_AT_ONCE && self.flush.is_none() {
+            let running = self.compactions.iter().flat_map(|compaction| &compaction.jobs);
+            if let Some(jobs) = CompactionJob::batches(self.head.plan_compaction_beside(running)).next() {
+                self.start_compaction(jobs);
+            }
         }
         self.set.live_status.set_memtable_bytes(self.head.memtable_bytes());
         Ok(())
@@ -121,7 +135,17 @@ impl HeadStore {
 
     /// Whether a flush or a compaction runs.
     pub fn is_busy(&self) -> bool {
-        self.flush.is_some() || self.compaction.is_some()
+        self.flush.is_some() || !self.compactions.is_empty()
+    }
+
+    /// How many compactions have begun.
+    pub fn compactions_begun(&self) -> u64 {
+        self.compactions_begun
+    }
+
+    /// Whether so many of the first compactions have all ended, so that an image includes what they wrote.
+    pub fn has_ended_compactions(&self, count: u64) -> bool {
+        self.compactions.first().is_none_or(|oldest| oldest.number >= count)
     }
 
     fn start_flush(&self, job: FlushJob) -> Running<FlushResult> {
@@ -134,18 +158,24 @@ impl HeadStore {
         })
     }
 
-    fn start_compaction(&self, jobs: Vec<CompactionJob>) -> Running<Vec<CompactionResult>> {
+    fn start_compaction(&mut self, jobs: Vec<CompactionJob>) {
         tracing::debug!("compaction begins");
-        let blocks = blocks(&self.set);
-        self.set.ctx.host.spawn(async move {
-            let done = stream::iter(jobs)
+        let (blocks, to_run) = (blocks(&self.set), jobs.clone());
+        let task = self.set.ctx.host.spawn(async move {
+            let done = stream::iter(to_run)
                 .map(move |job| job.run(blocks.clone()))
                 .buffered(limits::COLLECTIONS_AT_ONCE)
                 .try_collect()
                 .await;
             tracing::debug!("compaction ended");
             done
-        })
+        });
+        self.compactions.push(Compaction {
+            number: self.compactions_begun,
+            jobs,
+            task: Some(task),
+        });
+        self.compactions_begun += 1;
     }
 
     fn finish_compaction(&mut self, results: Vec<CompactionResult>) {
@@ -153,13 +183,20 @@ impl HeadStore {
             .extend(results.into_iter().flat_map(|done| self.head.finish_compaction(done)));
     }
 
-    /// Waits for the running flush and compaction.
-    async fn wait_for_background_work(&mut self) -> Result<(), Fault> {
+    async fn wait_for_flush(&mut self) -> Result<(), Fault> {
         if let Some(done) = awaited(&mut self.flush).await {
             self.head.finish_flush(done?);
         }
-        if let Some(done) = awaited(&mut self.compaction).await {
-            self.finish_compaction(done?);
+        Ok(())
+    }
+
+    /// Waits for the running flush and compactions.
+    async fn wait_for_background_work(&mut self) -> Result<(), Fault> {
+        self.wait_for_flush().await?;
+        while let Some(oldest) = self.compactions.first_mut() {
+            let done = awaited(&mut oldest.task).await;
+            self.compactions.remove(0);
+            self.finish_compaction(done.transpose()?.unwrap_or_default());
         }
         Ok(())
     }
@@ -181,7 +218,7 @@ impl HeadStore {
         self.flush().await?;
         for job in self.head.plan_compaction() {
             if healed.contains(&job.collection()) {
-                self.compaction = Some(self.start_compaction(vec![job]));
+                self.start_compaction(vec![job]);
                 self.wait_for_background_work().await?;
             }
         }
@@ -198,7 +235,7 @@ impl HeadStore {
     pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, Fault> {
         self.flush().await?;
         for jobs in CompactionJob::batches(self.head.force_compaction()) {
-            self.compaction = Some(self.start_compaction(jobs));
+            self.start_compaction(jobs);
             self.wait_for_background_work().await?;
         }
         Ok(self.take_missing())
@@ -206,8 +243,10 @@ impl HeadStore {
 
     /// Writes an image of the head as it is: first the blocks, then the manifest. Nothing uses it until a command
     /// publishes it. If the manifest came first, a crash could leave an image with blocks missing.
+    ///
+    /// It does not wait for compactions, which may take hours, but refers to the layers that they read.
     pub async fn image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
-        self.wait_for_background_work().await?;
+        self.wait_for_flush().await?;
         self.head.trim_capped(CAPPED_SLACK_PERCENT).await?;
         tracing::debug!("image begins");
         let (state, record) = self.set.record()?;
@@ -299,5 +338,18 @@ impl HeadStore {
             )),
             false => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+impl HeadStore {
+    /// Keeps the oldest running compaction from ending until the result is dropped.
+    pub(super) fn hold_compaction(&mut self) -> tokio::sync::oneshot::Sender<()> {
+        let (task, (hold, released)) = (self.compactions[0].task.take(), tokio::sync::oneshot::channel());
+        self.compactions[0].task = Some(self.set.ctx.host.spawn(async move {
+            let _ = released.await;
+            task.unwrap().await.unwrap()
+        }));
+        hold
     }
 }

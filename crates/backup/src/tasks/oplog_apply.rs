@@ -52,8 +52,8 @@ pub struct OplogApplyWork {
     looks: Backoff,
     /// Whether the former head failed, and this one has not published a recovery image yet.
     is_retry: bool,
-    /// The requests for images that wait for the head.
-    pub images: Vec<ImageRequest>,
+    /// The requests for images that wait for the head, each with the number of compactions that must have ended.
+    images: Vec<(ImageRequest, u64)>,
     /// The read of a comparison. It waits for each answer, so a request replaces the one before.
     pub read: Option<ReadRequest>,
     /// The repair of a comparison.
@@ -121,6 +121,17 @@ impl OplogApplyWork {
             read: None,
             repair: None,
         })
+    }
+
+    /// Accepts a request for an image. That of a groom waits for the compactions that run now: they have written blocks before
+    /// its count began, to which only their results refer.
+    pub fn request_image(&mut self, request: ImageRequest) {
+        let compactions = if request.is_snapshot {
+            0
+        } else {
+            self.head.compactions_begun()
+        };
+        self.images.push((request, compactions));
     }
 
     async fn publish_recovery_image(&mut self) -> Result<(), Fault> {
@@ -494,7 +505,7 @@ impl Work for OplogApplyWork {
         if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
             pace = self.write_checkpoint_image(&id, attempt, at).await?.unwrap_or(pace);
         }
-        self.images.retain(|request| !request.answer.is_closed());
+        self.images.retain(|(request, _)| !request.answer.is_closed());
         let is_waited_for = !self.images.is_empty() || !matches!(self.bound()?, ApplyLimit::Free);
         if pace == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
             pace = NextStep::Again;
@@ -507,11 +518,11 @@ impl Work for OplogApplyWork {
         self.watch.report(&mut self.head.head).await;
         self.answer_comparison().await?;
         let is_exact = !self.head.head.is_ahead();
-        let ready: Vec<_> = self
-            .images
-            .extract_if(.., |request| is_exact && request.at_least <= applied.ts)
-            .collect();
-        for request in ready {
+        let is_ready = |(request, compactions): &mut (ImageRequest, u64)| {
+            is_exact && request.at_least <= applied.ts && self.head.has_ended_compactions(*compactions)
+        };
+        let ready: Vec<_> = self.images.extract_if(.., is_ready).collect();
+        for (request, _) in ready {
             let (_, record) = self.set.record()?;
             let image = match request.is_snapshot {
                 true => self.head.snapshot_image(record.consistent_from).await?,

@@ -1,11 +1,12 @@
 //! Handing out jobs and taking back their results: flush, compaction, image.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_model::{Incarnation, ReplicaSetId};
 
 use super::Head;
-use crate::collection::{Definition, stack_is_settled};
+use crate::collection::{Collection, Definition, stack_is_settled};
 use crate::compact::{CompactionJob, CompactionResult, MissingDocument};
 use crate::error::HeadError;
 use crate::flush::{FlushJob, FlushResult, FrozenTable};
@@ -52,6 +53,30 @@ impl Head {
         self.collections.values().filter_map(CompactionJob::by_cost).collect()
     }
 
+    /// Compactions that can run beside these. Only one batch at a time may be full, so that the others stay short.
+    pub fn plan_compaction_beside<'a>(&self, running: impl Iterator<Item = &'a CompactionJob>) -> Vec<CompactionJob> {
+        let (mut reserved, mut is_one_full) = (BTreeMap::new(), false);
+        for job in running {
+            is_one_full |= job.may_be_full();
+            if let Some(collection) = self.collections.get(&job.collection) {
+                let layers: &mut usize = reserved.entry(job.collection).or_default();
+                *layers = job.reserved(collection).max(*layers);
+            }
+        }
+        let job = |collection: &Collection| match reserved.get(&collection.uuid()) {
+            None if !is_one_full => CompactionJob::by_cost(collection),
+            layers => CompactionJob::above(collection, layers.copied().unwrap_or(0)),
+        };
+        self.collections.values().filter_map(job).collect()
+    }
+
+    /// Compactions that leave the layers alone with which the head was opened. A replay writes to scratch space, into which
+    /// they must not be copied.
+    pub fn plan_compaction_of_new_layers(&self) -> Vec<CompactionJob> {
+        let job = |collection: &Collection| CompactionJob::above(collection, collection.inherited);
+        self.collections.values().filter_map(job).collect()
+    }
+
     /// Full compactions of all collections that are not settled, whatever the cost. Flush first, so that nothing is
     /// left in memory.
     pub fn force_compaction(&self) -> Vec<CompactionJob> {
@@ -65,7 +90,9 @@ impl Head {
             collection,
             generation,
             before,
+            has_bottom,
             after,
+            costly_bytes,
             missing,
         } = done;
         let Some(collection) = self
@@ -75,15 +102,26 @@ impl Head {
         else {
             return Vec::new();
         };
-        if !collection.layers.starts_with(&before) {
-            return Vec::new();
-        }
-        let Some(after) = after else {
-            collection.surveyed = before.len();
+        // Another job may have merged layers below these. Where equal layers repeat, either place gives the same documents.
+        let found = match has_bottom {
+            true => collection.layers.starts_with(&before).then_some(0),
+            false => collection
+                .layers
+                .windows(before.len())
+                .rposition(|layers| layers == before),
+        };
+        let Some(at) = found.filter(|at| has_bottom || *at > 0) else {
             return Vec::new();
         };
-        collection.surveyed = if stack_is_settled(&after) { 0 } else { after.len() };
-        collection.layers.splice(..before.len(), after);
+        let surveyed = &mut collection.surveyed;
+        surveyed.costly_bytes = costly_bytes.unwrap_or(surveyed.costly_bytes);
+        let Some(after) = after else {
+            surveyed.layers = at + before.len();
+            return Vec::new();
+        };
+        let is_open = costly_bytes.is_none() || has_bottom && stack_is_settled(&after);
+        surveyed.layers = if is_open { 0 } else { at + after.len() };
+        collection.layers.splice(at..at + before.len(), after);
         // A copy may not have reached those documents yet.
         if collection.is_partial { Vec::new() } else { missing }
     }

@@ -12,6 +12,7 @@ use headwater_protocol::agent::CollectionMeta;
 
 use super::Head;
 use crate::collection::{Definition, Layer, is_capped};
+use crate::compact::Surveyed;
 use crate::error::{HeadError, HeadFault};
 use crate::repair::Repair;
 use crate::scan::Lookup;
@@ -81,7 +82,7 @@ impl Head {
                     plain: layer.plain,
                 }));
             }
-            (collection.layers, collection.surveyed, collection.running) = (layers, 0, None);
+            (collection.layers, collection.surveyed, collection.running) = (layers, Surveyed::default(), None);
         }
         Ok(replaced.into_keys().collect())
     }

@@ -3,7 +3,8 @@
 //!
 //! Live are all blocks that a stored image refers to, whether the control state names it or not, and all blocks that are
 //! written or asked for since the count began. What a running head has in memory is neither until it is flushed or compacted.
-//! Therefore an image is requested after the count has begun: it includes everything that the head had written before.
+//! Therefore an image is requested after the count has begun: it waits for the compactions that run by then, and so includes
+//! everything that the head had written before.
 //!
 //! A stopped deployment has no head. The groom then locks the place of the head (`ReplicaSetContext::head`), so that no head is still
 //! being closed, and none is opened meanwhile.
@@ -12,7 +13,9 @@
 //! have no live block, which needs no write.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
@@ -32,7 +35,7 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest};
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
 
-/// How long the owner of the head may take to write an image.
+/// How long the owner of the head may take to write an image, unless it goes on writing blocks.
 const PATIENCE: Duration = Duration::from_secs(600);
 /// The pause before the head is asked again: its shortest back-off.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -128,13 +131,15 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
             Fault::Retry("the deployment was stopped, and its head is still being closed; groom again later".to_owned())
         });
     }
+    let has_failed = AtomicBool::new(false);
     let written = async {
         // A head that has failed is rebuilt, and the next request waits for that.
         loop {
             match image_from(head, Ts::ZERO, false).await {
                 Some(written) => return written,
-                None => tokio::time::sleep(ASK_AGAIN_AFTER).await,
+                None => has_failed.store(true, Ordering::Relaxed),
             }
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
     };
     let failed = async {
@@ -143,18 +148,24 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
         }
         set.head.clone().lock_owned().await
     };
-    let seen = async {
+    let mut seen = pin!(async {
         tokio::select! {
             biased;
             written = written => HeadSeen::Image(written),
             place = failed => HeadSeen::Failed(place),
         }
-    };
-    match tokio::time::timeout(PATIENCE, seen).await {
-        Ok(seen) => Ok(seen),
-        Err(_) => Err(Fault::Retry(
-            "the head did not report its live blocks; groom again later".to_owned(),
-        )),
+    });
+    let written_bytes = || set.repository.blocks().stats().stored_bytes_written;
+    loop {
+        let before = written_bytes();
+        if let Ok(seen) = tokio::time::timeout(PATIENCE, &mut seen).await {
+            return Ok(seen);
+        }
+        if written_bytes() == before || has_failed.swap(false, Ordering::Relaxed) {
+            return Err(Fault::Retry(
+                "the head did not report its live blocks; groom again later".to_owned(),
+            ));
+        }
     }
 }
 

@@ -58,15 +58,25 @@ async fn store_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
     work.set.oplog_slice(frame).await.unwrap();
 }
 
-async fn requested_image(work: &mut OplogApplyWork, is_snapshot: bool) -> WrittenImage {
+fn request_image(work: &mut OplogApplyWork, is_snapshot: bool) -> oneshot::Receiver<WrittenImage> {
     let (at_least, (answer, image)) = (at(6).ts, oneshot::channel());
-    work.images.push(ImageRequest {
+    work.request_image(ImageRequest {
         at_least,
         is_snapshot,
         answer,
     });
-    work.step().await.unwrap();
-    image.await.unwrap()
+    image
+}
+
+async fn requested_image(work: &mut OplogApplyWork, is_snapshot: bool) -> WrittenImage {
+    let mut image = request_image(work, is_snapshot);
+    loop {
+        work.step().await.unwrap();
+        if let Ok(image) = image.try_recv() {
+            return image;
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
 async fn publish_snapshot(set: &ReplicaSetContext, written: WrittenImage) {
@@ -102,7 +112,8 @@ async fn a_snapshot_counts_what_recovery_images_and_failed_attempts_stored_befor
     work.step().await.unwrap();
     work.publish_recovery_image().await.unwrap();
     assert!(in_store() > before);
-    // A groom requests such an image.
+    // A groom requests such an image, which includes what the compaction writes.
+    work.head.flush_if_needed().await.unwrap();
     requested_image(&mut work, false).await;
     assert_eq!(requested_image(&mut work, true).await.stored_bytes, in_store() - before);
     let retried = requested_image(&mut work, true).await;
@@ -111,6 +122,34 @@ async fn a_snapshot_counts_what_recovery_images_and_failed_attempts_stored_befor
     for _attempt in 0..2 {
         assert_eq!(requested_image(&mut work, true).await.stored_bytes, 0);
     }
+}
+
+#[tokio::test]
+async fn only_a_groom_waits_for_a_running_compaction_and_the_oplog_is_applied_meanwhile() {
+    let mut work = after_initial_sync().await;
+    let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
+    let insert = |id: i32| rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid.clone(), "o": { "_id": id } };
+    store_entry(&work, insert(2)).await;
+    requested_image(&mut work, true).await;
+    work.head.flush_if_needed().await.unwrap();
+    let hold = work.head.hold_compaction();
+
+    let mut of_groom = request_image(&mut work, false);
+    for id in 3..10 {
+        store_entry(&work, insert(id)).await;
+        let snapshot = requested_image(&mut work, true).await;
+        assert_eq!(snapshot.image.at, at(id as u32 + 4));
+        assert!(of_groom.try_recv().is_err());
+    }
+    assert!(work.head.compactions_begun() > 1, "newer layers were merged beside it");
+
+    drop(hold);
+    while of_groom.try_recv().is_err() {
+        work.step().await.unwrap();
+        tokio::task::yield_now().await;
+    }
+    assert!(work.head.has_ended_compactions(1));
+    assert_eq!(work.head.head.count(COLLECTION).await.unwrap().documents, 9);
 }
 
 #[tokio::test]

@@ -40,6 +40,8 @@ enum Step {
     FinishFlush,
     LoseFlush,
     PlanCompaction,
+    PlanCompactionBeside,
+    PlanCompactionOfNewLayers,
     ForceCompaction,
     FinishCompaction,
     Reopen,
@@ -67,6 +69,8 @@ fn steps() -> impl Strategy<Value = Step> {
         6 => Just(Step::FinishFlush),
         1 => Just(Step::LoseFlush),
         4 => Just(Step::PlanCompaction),
+        3 => Just(Step::PlanCompactionBeside),
+        3 => Just(Step::PlanCompactionOfNewLayers),
         2 => Just(Step::ForceCompaction),
         6 => Just(Step::FinishCompaction),
         2 => Just(Step::Reopen),
@@ -250,6 +254,11 @@ impl World {
                 }
             }
             Step::PlanCompaction => self.compactions.extend(self.head.plan_compaction()),
+            Step::PlanCompactionBeside => {
+                let jobs = self.head.plan_compaction_beside(self.compactions.iter());
+                self.compactions.extend(jobs);
+            }
+            Step::PlanCompactionOfNewLayers => self.compactions.extend(self.head.plan_compaction_of_new_layers()),
             Step::ForceCompaction => self.compactions.extend(self.head.force_compaction()),
             Step::FinishCompaction => {
                 for job in std::mem::take(&mut self.compactions) {

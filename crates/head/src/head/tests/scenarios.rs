@@ -7,6 +7,8 @@ use bytes::Bytes;
 use headwater_model::{Incarnation, Optime, Ts, limits};
 use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use crate::compact::MissingDocument;
 use crate::error::{HeadError, HeadFault};
@@ -419,7 +421,7 @@ fn appended_documents_are_compacted_at_once_and_cost_no_more_than_themselves() {
 }
 
 #[test]
-fn few_scattered_changes_stay_layers_until_there_are_too_many_of_them() {
+fn few_scattered_changes_stay_layers_which_are_merged_with_each_other() {
     let mut fixture = large_base();
     let mut most = 0;
     for round in 0..30 {
@@ -432,7 +434,7 @@ fn few_scattered_changes_stay_layers_until_there_are_too_many_of_them() {
         assert!(fixture.head.plan_compaction().is_empty(), "nothing is left to compact");
         most = most.max(fixture.layers());
     }
-    assert_eq!(most, limits::STACK_MAX_LAYERS);
+    assert!((limits::TIER_LAYERS..3 * limits::TIER_LAYERS).contains(&most), "{most}");
     assert_eq!(
         fixture.get(2 * 29),
         Some(raw(&doc! { "_id": 58, "v": "x".repeat(600), "u": "round 29" }))
@@ -442,6 +444,90 @@ fn few_scattered_changes_stay_layers_until_there_are_too_many_of_them() {
         (fixture.layers(), fixture.head.collection(uuid(1)).unwrap().documents()),
         (1, 20_000)
     );
+}
+
+/// Adds so many layers, each of which changes 50 scattered documents and one that all share.
+fn scatter(fixture: &mut Fixture, rounds: std::ops::Range<i32>) {
+    for round in rounds {
+        (1..50).for_each(|n| fixture.update((n * 397 + round) * 2, "u", &format!("round {round:03}")));
+        fixture.update(0, "u", &format!("round {round:03}"));
+        fixture.flush();
+    }
+}
+
+#[test]
+fn newer_layers_are_merged_beside_a_running_compaction_and_both_results_count_in_any_order() {
+    for order in [[0, 1], [1, 0]] {
+        let mut fixture = large_base();
+        scatter(&mut fixture, 0..4);
+        let mut jobs = fixture.head.plan_compaction();
+        scatter(&mut fixture, 4..7);
+        assert!(fixture.head.plan_compaction_beside(jobs.iter()).is_empty());
+        scatter(&mut fixture, 7..8);
+        jobs.extend(fixture.head.plan_compaction_beside(jobs.iter()));
+        assert!(fixture.head.plan_compaction_beside(jobs.iter()).is_empty());
+        for at in order {
+            let done = block_on(jobs[at].clone().run(fixture.blocks())).unwrap();
+            fixture.head.finish_compaction(done);
+        }
+        assert_eq!(fixture.layers(), 3);
+        let expected = doc! { "_id": 0, "v": "x".repeat(600), "u": "round 007" };
+        assert_eq!(fixture.get(0), Some(raw(&expected)));
+    }
+}
+
+#[test]
+fn a_replay_merges_none_of_the_layers_of_its_image() {
+    let mut fixture = large_base();
+    scatter(&mut fixture, 0..3);
+    fixture.reopen();
+    let of_image = fixture.head.collection(uuid(1)).unwrap().layers().to_vec();
+    scatter(&mut fixture, 3..20);
+    for job in fixture.head.plan_compaction_of_new_layers() {
+        let done = block_on(job.run(fixture.blocks())).unwrap();
+        fixture.head.finish_compaction(done);
+    }
+    let layers = fixture.head.collection(uuid(1)).unwrap().layers();
+    assert!(layers.starts_with(&of_image) && layers.len() == of_image.len() + 1);
+}
+
+/// Flushes and compacts `updates` scattered updates of 100 bytes so many times, on a base of 60 MB. Returns for each time the
+/// bytes that were written for each changed one, and the blocks that were read.
+fn costs_of_scattered_updates(flushes: usize, updates: usize) -> Vec<(f64, f64)> {
+    let (mut fixture, mut rng) = (Fixture::new(), StdRng::seed_from_u64(1));
+    (0..100_000).for_each(|id| fixture.insert(id, &"x".repeat(600)));
+    fixture.compact_fully();
+    let flush = |number| {
+        let before = fixture.blocks.traffic();
+        (0..updates).for_each(|_| fixture.update(rng.gen_range(0..100_000), "u", &format!("{number:0100}")));
+        fixture.flush();
+        fixture.compact();
+        assert!(fixture.layers() <= limits::STACK_MAX_LAYERS);
+        let after = fixture.blocks.traffic();
+        let written = (after.new_bytes - before.new_bytes) as f64;
+        (written / (100 * updates) as f64, (after.reads - before.reads) as f64)
+    };
+    (0..flushes).map(flush).collect()
+}
+
+fn mean(costs: &[(f64, f64)]) -> (f64, f64) {
+    let of = |part: fn(&(f64, f64)) -> f64| costs.iter().map(part).sum::<f64>() / costs.len() as f64;
+    (of(|cost| cost.0), of(|cost| cost.1))
+}
+
+#[test]
+fn the_cost_of_scattered_updates_hardly_grows_with_their_number() {
+    let costs = costs_of_scattered_updates(2000, 40);
+    let (all, second, last) = (mean(&costs), mean(&costs[200..400]), mean(&costs[1800..]));
+    println!("written and read: {all:.1?}; in the second tenth {second:.1?}; in the last {last:.1?}");
+    assert!(all.0 <= 12.0 && last.0 <= 2.0 * second.0 && last.1 <= 2.0 * second.1);
+}
+
+#[test]
+fn five_megabytes_of_scattered_updates_in_140_images_write_at_most_seven_times_as_much() {
+    let written = mean(&costs_of_scattered_updates(5 * 28, 10_000 / 28)).0;
+    println!("written: {written:.1}");
+    assert!(written <= 7.0);
 }
 
 #[test]
