@@ -192,7 +192,7 @@ async fn disturb_actors(world: &World, kind: &str, rng: &mut StdRng) {
     };
     if kind == "panic" {
         let chosen = faults.lock().seen.iter().copied().choose(rng);
-        // Five in a row end the process, if the actor serves the whole node.
+        // Five in a row end the process, if the node cannot work without the actor.
         let times = if rng.gen_bool(0.1) { 5 } else { 1 };
         faults.lock().panics = chosen.map(|actor| (actor, rng.gen_range(0..4), times));
         // An idle actor runs every ten seconds.

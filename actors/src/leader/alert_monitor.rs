@@ -34,7 +34,7 @@ impl Actor for AlertMonitor {
 
 impl Supervised for AlertMonitor {
     const NAME: &'static str = "alert monitor";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
     type Given = (NodeContext, Upcall<AlertInputs>);
     type Work = Watching;

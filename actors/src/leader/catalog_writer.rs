@@ -23,7 +23,7 @@ impl Actor for CatalogWriter {
 
 impl Supervised for CatalogWriter {
     const NAME: &'static str = "catalog writer";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
     type Given = NodeContext;
     type Work = Writing;

@@ -18,7 +18,7 @@ impl Actor for Copier {
 
 impl Supervised for Copier {
     const NAME: &'static str = "copier";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = (NodeContext, Option<CopyTarget>);
     type Work = CopyWork;
 

@@ -26,7 +26,7 @@ impl Actor for FeatureLevel {
 
 impl Supervised for FeatureLevel {
     const NAME: &'static str = "feature level";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = (NodeContext, Arc<Peers>, Arc<Leadership>);
     type Work = Raising;
 

@@ -17,7 +17,7 @@ impl Actor for LockKeeper {
 
 impl Supervised for LockKeeper {
     const NAME: &'static str = "lock keeper";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = NodeContext;
     type Work = LockWork;
 

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::node::membership::Member;
 use crate::tree::Link;
+pub(crate) use alert_monitor::AlertMonitor;
 use checkpoint_coordinator::CheckpointCoordinator;
 use scheduler::{AgentsChanged, Scheduler};
 

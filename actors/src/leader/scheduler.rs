@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, fut};
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
 use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::{Command, NodeId, leases, placement};
+use headwater_model::limits;
 use tokio::sync::oneshot;
 
 use crate::leader::submit_plan;
@@ -33,6 +34,26 @@ pub(crate) struct AgentsChanged(pub oneshot::Sender<()>);
 pub(crate) struct Scheduler {
     steps: Steps<Planning>,
     node: Arc<Node>,
+    /// The agents that wait for the next round of grants; `None` while no round runs.
+    waiting: Option<Vec<oneshot::Sender<()>>>,
+}
+
+impl Scheduler {
+    /// Grants leases beside the steps, since agents ask far more often than replica sets need to be placed.
+    fn grant_for(&mut self, agents: Vec<oneshot::Sender<()>>, ctx: &mut Context<Self>) {
+        let node = self.node.clone();
+        self.waiting = Some(Vec::new());
+        let round = async move {
+            // The next step reports a failure.
+            let _ = grant(&node).await;
+            agents.into_iter().for_each(|granted| _ = granted.send(()));
+        };
+        ctx.spawn(fut::wrap_future(round).map(|(), actor: &mut Self, ctx| {
+            if let Some(next) = actor.waiting.take().filter(|agents| !agents.is_empty()) {
+                actor.grant_for(next, ctx);
+            }
+        }));
+    }
 }
 
 impl Actor for Scheduler {
@@ -50,6 +71,7 @@ impl Supervised for Scheduler {
         Ok(Scheduler {
             steps: Steps::new(Planning(node.clone()), place),
             node,
+            waiting: None,
         })
     }
 
@@ -70,13 +92,12 @@ impl Handler<AgentsChanged> for Scheduler {
     type Result = ();
 
     fn handle(&mut self, AgentsChanged(granted): AgentsChanged, ctx: &mut Context<Self>) {
-        let node = self.node.clone();
-        // Beside the steps, since agents ask far more often than replica sets need to be placed.
-        ctx.spawn(fut::wrap_future(async move {
-            // The next step reports a failure.
-            let _ = grant(&node).await;
-            let _ = granted.send(());
-        }));
+        match &mut self.waiting {
+            None => self.grant_for(vec![granted], ctx),
+            Some(waiting) if waiting.len() < limits::MAILBOX_CAPACITY => waiting.push(granted),
+            // That agent learns of its leases when it asks again.
+            Some(_) => {}
+        }
     }
 }
 

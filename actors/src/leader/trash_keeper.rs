@@ -17,7 +17,7 @@ impl Actor for TrashKeeper {
 
 impl Supervised for TrashKeeper {
     const NAME: &'static str = "trash keeper";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = NodeContext;
     type Work = TrashWork;
 

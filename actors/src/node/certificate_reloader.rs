@@ -21,7 +21,7 @@ impl Actor for CertificateReloader {
 
 impl Supervised for CertificateReloader {
     const NAME: &'static str = "certificate reloader";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = RELOAD_EVERY;
     type Given = (Host, TlsAcceptor);
     type Work = Reload;

@@ -20,7 +20,7 @@ impl Actor for DiskMonitor {
 
 impl Supervised for DiskMonitor {
     const NAME: &'static str = "disk monitor";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = Arc<Peers>;
     type Work = Measuring;
 

@@ -37,6 +37,7 @@ pub(crate) struct PingReceived(NodeId);
 /// All nodes, as this one sees them.
 pub struct Peers {
     pub(super) member: Arc<Member>,
+    tree: Arc<Place>,
     sightings: watch::Sender<Sightings>,
     /// Published by the disk monitor.
     pub(super) own_directories: watch::Sender<Vec<Directory>>,
@@ -44,10 +45,11 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub(super) fn new(member: Arc<Member>) -> Peers {
+    pub(super) fn new(member: Arc<Member>, tree: Arc<Place>) -> Peers {
         let detector = Link::new(&member.ctx.host);
         Peers {
             member,
+            tree,
             sightings: watch::Sender::default(),
             own_directories: watch::Sender::default(),
             detector,
@@ -66,6 +68,7 @@ impl Peers {
             leaving: self.member.is_leaving(),
             program: Some(self.member.ctx.tuning.program),
             directories: self.own_directories.borrow().clone(),
+            failing: self.tree.failing_auxiliaries(),
             refusing: self.sightings().refusing(),
             clock_ms: Some(self.member.ctx.now_ms()),
         }
@@ -125,6 +128,13 @@ impl Peers {
                 .is_some_and(|node| !node.is_lost(ctx.tuning.node_timeouts))
         });
         programs
+    }
+
+    /// The auxiliary actors of each node that keep failing, including this one's.
+    pub fn failing(&self) -> BTreeMap<NodeId, BTreeMap<String, String>> {
+        let mut all = self.sightings().failing();
+        all.insert(self.member.ctx.node, self.tree.failing_auxiliaries());
+        all
     }
 
     /// The directories that each node writes to, including this one's.

@@ -1,5 +1,5 @@
-//! The actor that notifies people while this daemon has no leader. No alert can be committed then, so this one is kept in a
-//! state of its own, in memory. The node keeps a copy, so that a rebuilt actor still resolves the incident.
+//! The actor that notifies people while this daemon has no leader, or its alert monitor fails. No alert can be committed then,
+//! so these are kept in a state of their own, in memory. The node keeps a copy, so that a rebuilt actor still resolves the incident.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use actix::{Actor, Context};
 use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_backup::notifier::Notifier;
-use headwater_cluster::{Command, Level, State, apply};
+use headwater_cluster::{Command, Level, State, alerts, apply};
 use tokio::time::Instant;
 
+use crate::leader::AlertMonitor;
 use crate::node::Node;
 use crate::tree::{Place, Role, Steps, Supervised};
 
@@ -26,7 +27,7 @@ impl Actor for LeaderAlarm {
 
 impl Supervised for LeaderAlarm {
     const NAME: &'static str = "leader alarm";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Auxiliary;
     type Given = Node;
     type Work = Watching;
 
@@ -59,8 +60,33 @@ pub(crate) struct Watching {
     notifier: Notifier,
 }
 
+impl Watching {
+    fn watch_alert_monitor(&mut self) {
+        let (ctx, error) = (
+            &self.node.ctx,
+            self.node.tree.failing_auxiliaries().remove(AlertMonitor::NAME),
+        );
+        let trouble = alerts::actor_failing(ctx.node, AlertMonitor::NAME, error.as_deref().unwrap_or_default());
+        let command = match error {
+            Some(_) => Command::BeginAlert {
+                id: trouble.id,
+                kind: trouble.kind,
+                subject: trouble.subject,
+                text: trouble.text,
+                begun_ms: ctx.now_ms(),
+            },
+            None => Command::EndAlert {
+                id: trouble.id,
+                ended_ms: ctx.now_ms(),
+            },
+        };
+        apply(&mut self.own, &command);
+    }
+}
+
 impl Work for Watching {
     async fn step(&mut self) -> Result<NextStep, Fault> {
+        self.watch_alert_monitor();
         let (ctx, id) = (&self.node.ctx, NO_LEADER.to_owned());
         if ctx.control.leader().is_some() {
             self.led = Instant::now();

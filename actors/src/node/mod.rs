@@ -80,19 +80,15 @@ impl Node {
     pub fn new(ctx: NodeContext) -> Node {
         let member = Arc::new(Member::new(ctx.clone()));
         let leadership = Arc::new(Leadership::new(member.clone()));
+        let (name, role) = (NodeSupervisor::NAME, NodeSupervisor::ROLE);
+        let tree = Place::new(&ctx.host, &ctx.tuning.metrics, name, role, Subject::Node);
         Node {
             own_alerts: Arc::default(),
-            peers: Arc::new(Peers::new(member.clone())),
+            peers: Arc::new(Peers::new(member.clone(), tree.clone())),
             agents: Arc::new(Agents::new(leadership.clone())),
             store: Arc::new(StoreStatus::new(ctx.clone())),
             ownership: Arc::new(Ownership::new(member.clone())),
-            tree: Place::new(
-                &ctx.host,
-                &ctx.tuning.metrics,
-                NodeSupervisor::NAME,
-                NodeSupervisor::ROLE,
-                Subject::Node,
-            ),
+            tree,
             leadership,
             member,
             ctx,

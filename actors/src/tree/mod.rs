@@ -7,6 +7,7 @@ mod steps;
 mod supervise;
 #[cfg(test)]
 mod tests;
+mod watcher;
 
 use actix::Message;
 

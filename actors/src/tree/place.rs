@@ -1,6 +1,7 @@
 //! The place of an actor in the tree. It outlives the actor's restarts, and shows how the actor is doing without a message, so
 //! that a stuck actor can be seen too.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use headwater_protocol::actors::{ActorState, ActorView};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::policy::{Role, SILENCE_MAX};
+use super::policy::{FAILURES_MAX, Role, SILENCE_MAX};
 
 /// What an actor works for.
 #[derive(Clone, Debug)]
@@ -28,17 +29,21 @@ struct Trouble {
     since: Instant,
     /// Only a finished step ends it, since the work gets as far as its cause every time.
     is_blocked: bool,
+    /// How often in a row it has ended the actor.
+    restarts: usize,
 }
 
 struct Standing {
     state: ActorState,
-    /// Since when the actor has had this state without progress.
+    /// Since when the actor has had this state.
     since: Instant,
     /// When its thread last ran it.
     heard: Instant,
     restarts: u64,
     last_error: Option<(i64, String)>,
     trouble: Option<Trouble>,
+    /// Since when it has made no progress, if it was ended for that. Only progress clears this, and no restart.
+    stalled: Option<Instant>,
 }
 
 /// The place of one actor.
@@ -49,7 +54,7 @@ pub struct Place {
     pub(super) metrics: ActorMetrics,
     /// Every place of the tree has one reference, so their count is the number of actors.
     of_node: Arc<Metrics>,
-    role: Role,
+    pub(super) role: Role,
     standing: Mutex<Standing>,
     /// Why the last step failed, until the actor has ended.
     pub(super) fault: Mutex<Option<Fault>>,
@@ -71,6 +76,7 @@ impl Place {
             restarts: 0,
             last_error: None,
             trouble: None,
+            stalled: None,
         };
         Arc::new(Place {
             name,
@@ -108,38 +114,48 @@ impl Place {
         (standing.state, standing.since, standing.heard) = (state, now, now);
     }
 
-    /// Records that the actor is still in its state, and whether it has done anything meanwhile.
-    pub(super) fn beat(&self, is_active: bool) {
-        let mut standing = self.standing.lock();
-        standing.heard = Instant::now();
-        if is_active {
-            standing.since = standing.heard;
-        }
+    /// Records that its thread still runs the actor.
+    pub(super) fn beat(&self) {
+        self.standing.lock().heard = Instant::now();
     }
 
-    /// Records a failure. Returns whether it is another one than the present trouble.
-    pub(super) fn failed(&self, error: &str, is_blocked: bool) -> bool {
+    /// Records that the actor has made no progress for so long.
+    pub(super) fn stalled(&self, span: Duration) {
+        let now = Instant::now();
+        self.standing
+            .lock()
+            .stalled
+            .get_or_insert(now.checked_sub(span).unwrap_or(now));
+    }
+
+    /// Records a failure, with the fault if it ends the actor. Returns whether it is another one than the present trouble.
+    pub(super) fn failed(&self, error: &str, fault: Option<&Fault>) -> bool {
         self.metrics.failures.inc();
         let mut standing = self.standing.lock();
-        let since = standing.trouble.take().map(|trouble| trouble.since);
+        let before = standing.trouble.take();
         let former = standing
             .last_error
             .replace((self.host.clock.now_ms(), error.to_owned()));
+        standing.stalled.take_if(|_| fault.is_none());
         standing.trouble = Some(Trouble {
-            since: since.unwrap_or_else(Instant::now),
-            is_blocked,
+            since: before.as_ref().map_or_else(Instant::now, |trouble| trouble.since),
+            is_blocked: matches!(fault, Some(Fault::Blocked(_))),
+            restarts: fault.map_or(0, |_| 1 + before.as_ref().map_or(0, |trouble| trouble.restarts)),
         });
-        since.is_none() || former.is_none_or(|(_, former)| former != error)
+        before.is_none() || former.is_none_or(|(_, former)| former != error)
     }
 
     /// Ends the trouble, because the work is finished.
     pub(super) fn succeeded(&self) {
-        self.standing.lock().trouble = None;
+        let mut standing = self.standing.lock();
+        (standing.trouble, standing.stalled) = (None, None);
     }
 
     /// Ends the trouble, because unfinished work has achieved something.
     pub(super) fn progressed(&self) {
-        self.standing.lock().trouble.take_if(|trouble| !trouble.is_blocked);
+        let mut standing = self.standing.lock();
+        standing.stalled = None;
+        standing.trouble.take_if(|trouble| !trouble.is_blocked);
     }
 
     /// Whether the actor has failed, and not succeeded since.
@@ -156,14 +172,13 @@ impl Place {
     /// Since when the actor has been stalled, why, and whether a new process would help.
     fn stall(&self, standing: &Standing) -> Option<(Instant, String, bool)> {
         let lasted = |since: Instant| readable::seconds(since.elapsed().as_secs());
-        let is_busy = matches!(standing.state, ActorState::Starting | ActorState::Working);
         if standing.state != ActorState::Fenced && standing.heard.elapsed() > SILENCE_MAX {
             let text = format!("its thread has been stuck for {}", lasted(standing.heard));
             return Some((standing.heard, text, true));
         }
-        (is_busy && standing.since.elapsed() > self.role.patience()).then(|| {
-            let text = format!("it has made no progress for {}", lasted(standing.since));
-            (standing.since, text, self.role == Role::Vital)
+        standing.stalled.map(|since| {
+            let text = format!("it has made no progress for {}", lasted(since));
+            (since, text, self.role == Role::Vital)
         })
     }
 
@@ -172,8 +187,27 @@ impl Place {
         let standing = self.standing.lock();
         let failure = standing.trouble.as_ref().zip(standing.last_error.as_ref());
         let failure = failure.map(|(trouble, (_, error))| (trouble.since, error.clone()));
-        let (since, text) = failure.or_else(|| self.stall(&standing).map(|(since, text, _)| (since, text)))?;
+        let stall = self.stall(&standing).map(|(since, text, _)| (since, text));
+        let (since, text) = failure.into_iter().chain(stall).min_by_key(|(since, _)| *since)?;
         Some((since, format!("{}: {text}", self.name)))
+    }
+
+    /// The auxiliary actors at and below this place that hang or fail again and again, with the last error of each.
+    pub(crate) fn failing_auxiliaries(&self) -> BTreeMap<String, String> {
+        let of_node = self
+            .children()
+            .into_iter()
+            .filter(|child| matches!(child.subject, Subject::Node));
+        let mut all: BTreeMap<_, _> = of_node.flat_map(|child| child.failing_auxiliaries()).collect();
+        let standing = self.standing.lock();
+        let restarts = standing.trouble.as_ref().map_or(0, |trouble| trouble.restarts);
+        if self.role == Role::Auxiliary
+            && (restarts >= FAILURES_MAX || standing.stalled.is_some())
+            && let Some((_, error)) = &standing.last_error
+        {
+            all.insert(self.name.to_owned(), redact::text(error));
+        }
+        all
     }
 
     fn children(&self) -> Vec<Arc<Place>> {

@@ -14,7 +14,7 @@ const BLOCKED_PAUSE: Duration = Duration::from_secs(30);
 /// An actor that has succeeded, and then run for this long, starts again with the shortest back-off.
 const STEADY: Duration = Duration::from_secs(60);
 /// So many failures within [`STEADY`] are no coincidence. With the back-off, a lasting one reaches it within two seconds.
-const FAILURES_MAX: usize = 5;
+pub(super) const FAILURES_MAX: usize = 5;
 /// An actor is heard at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice that, its thread is stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of the pause between two steps.
@@ -25,10 +25,13 @@ const IDLE_STEPS_PER_SECOND: u64 = 200;
 /// What an actor is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It serves the whole node, and each of its waits has a deadline of seconds.
+    /// The node cannot work without it, and each of its waits has a deadline of seconds.
     Vital,
-    /// It serves the whole node, and may wait long for the store or another service.
+    /// The node cannot work without it, and it may wait long for the store or another service.
     Patient,
+    /// It serves the whole node, which goes on backing up without it. The next leader would run the same code on the same
+    /// state, so ending the process would end every daemon in turn.
+    Auxiliary,
     /// It serves one deployment, whose failures must not end the backups of the others.
     OfDeployment,
 }
@@ -37,20 +40,20 @@ impl Role {
     /// The longest pause between two steps on a node with so many actors, and so the longest delay after a lost hint.
     pub(super) fn longest_pause(self, actors: usize) -> Duration {
         match self {
-            Role::Vital | Role::Patient => SLOW_TIMER,
+            Role::Vital | Role::Patient | Role::Auxiliary => SLOW_TIMER,
             Role::OfDeployment => {
                 Duration::from_secs(actors as u64 / IDLE_STEPS_PER_SECOND).clamp(SLOW_TIMER, BLOCKED_PAUSE)
             }
         }
     }
 
-    /// After this time without any progress, a step is stalled.
+    /// After this time without any progress, a step is stalled, and the actor is built again.
     pub(super) fn patience(self) -> Duration {
         match self {
             // Several times its longest deadline.
             Role::Vital => Duration::from_secs(120),
             // A request to a bucket is retried for minutes, and a snapshot waits ten for the head.
-            Role::Patient | Role::OfDeployment => Duration::from_secs(1800),
+            Role::Patient | Role::Auxiliary | Role::OfDeployment => Duration::from_secs(1800),
         }
     }
 }
@@ -96,7 +99,9 @@ impl Failures {
         self.recent.push_back(now);
         let pause = self.backoff.next_pause();
         match fault {
-            _ if self.role != Role::OfDeployment && self.recent.len() >= FAILURES_MAX => Verdict::EndProcess,
+            _ if matches!(self.role, Role::Vital | Role::Patient) && self.recent.len() >= FAILURES_MAX => {
+                Verdict::EndProcess
+            }
             Fault::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,
             Fault::Blocked(_) => Verdict::Rebuild(BLOCKED_PAUSE),
             Fault::Retry(_) | Fault::Fenced(_) => Verdict::Rebuild(pause),

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, SpawnHandle, fut};
-use headwater_backup::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_model::limits;
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 
+use super::watcher::Watcher;
 use super::{Place, Role};
 
 /// The pause while background work runs.
 const SOON: Duration = Duration::from_millis(500);
-/// How often a long step is looked at. A trouble must last a minute to count, so this is soon enough to end it.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// An actor in the tree.
 pub(crate) trait Supervised: Actor<Context = Context<Self>> {
@@ -118,9 +117,9 @@ impl<W: Work> Steps<W> {
     /// Takes the work back, and returns the pause before the next step.
     fn ended(&mut self, mut work: W, mut watcher: Watcher, next: NextStep) -> Duration {
         match &next {
-            NextStep::Again | NextStep::Soon => watcher.look(&self.place),
+            NextStep::Again | NextStep::Soon => _ = watcher.look(&self.place),
             NextStep::After(_) | NextStep::Idle => self.place.succeeded(),
-            NextStep::Retry(_, error) if self.place.failed(error, false) => tracing::warn!("{error}"),
+            NextStep::Retry(_, error) if self.place.failed(error, None) => tracing::warn!("{error}"),
             NextStep::Retry(..) => {}
         }
         self.place.enter(if next == NextStep::Soon {
@@ -136,32 +135,6 @@ impl<W: Work> Steps<W> {
             NextStep::Soon => SOON,
             NextStep::After(pause) | NextStep::Retry(pause, _) => pause.min(self.place.longest_pause()),
             NextStep::Idle => self.place.longest_pause(),
-        }
-    }
-}
-
-/// Reports the progress of unfinished work to its place. It has the last reading, and the gauge.
-pub(super) struct Watcher(pub Option<(Progress, Gauge)>);
-
-impl Watcher {
-    pub async fn watch<T>(&mut self, place: &Place, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(work);
-        loop {
-            match tokio::time::timeout(LOOK_EVERY, &mut work).await {
-                Ok(outcome) => return outcome,
-                Err(_) => self.look(place),
-            }
-        }
-    }
-
-    fn look(&mut self, place: &Place) {
-        let Some((last, gauge)) = &mut self.0 else {
-            return place.beat(false);
-        };
-        let before = std::mem::replace(last, gauge());
-        place.beat(*last != before || last.activity.is_none());
-        if last.achieved != before.achieved {
-            place.progressed();
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::policy::{Failures, Verdict};
-use super::steps::Watcher;
+use super::watcher::Watcher;
 use super::{Link, Place, Subject, Supervised};
 
 /// A running actor. Dropping this ends the actor and its children at their next await, which their work must tolerate.
@@ -78,7 +78,7 @@ async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::G
         drop(life);
         let fault = ended.unwrap_or_else(|panic| Fault::Retry(format!("panicked: {}", panic_text(&*panic))));
         let verdict = failures.decide(&fault, !place.has_trouble(), Instant::now());
-        place.failed(&fault.to_string(), matches!(fault, Fault::Blocked(_)));
+        place.failed(&fault.to_string(), Some(&fault));
         match verdict {
             Verdict::Rebuild(pause) => {
                 if failures.is_news() {

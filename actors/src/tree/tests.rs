@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
 use headwater_backup::base::metrics::Metrics;
-use headwater_backup::base::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_backup::base::work::{Fault, Gauge, NextStep, Progress, StoreAnswers, Work};
 use headwater_host::{Exit, ExitReason, Host, Lane};
 use headwater_model::limits;
 use headwater_protocol::actors::ActorState;
@@ -25,7 +25,16 @@ enum Act {
     /// Fails after two minutes, as a request to a store that does not answer.
     TimeOut,
     Hang,
+    /// Wakes up every second for ever, and gets nowhere.
+    Spin,
+    /// Succeeds after two hours, in which the store answers every ten minutes.
+    WaitForStore,
 }
+
+const OF_DEPLOYMENT: u8 = 0;
+const VITAL: u8 = 1;
+/// This one has no gauge.
+const AUXILIARY: u8 = 2;
 
 /// What the steps do, and what was seen. Once the script has ended, every step succeeds.
 #[derive(Default)]
@@ -43,7 +52,8 @@ impl Exit for Script {
     }
 }
 
-struct Acting(Arc<Script>);
+/// The script, and whether there is a gauge.
+struct Acting(Arc<Script>, bool);
 
 impl Work for Acting {
     async fn step(&mut self) -> Result<NextStep, Fault> {
@@ -60,11 +70,21 @@ impl Work for Acting {
                 Err(Fault::Retry("timed out".into()))
             }
             Some(Act::Hang) => std::future::pending().await,
+            Some(Act::Spin) => loop {
+                pass(1).await;
+            },
+            Some(Act::WaitForStore) => {
+                for _ in 0..12 {
+                    pass(600).await;
+                    StoreAnswers::record();
+                }
+                Ok(NextStep::Idle)
+            }
         }
     }
 
     fn gauge(&self) -> Option<Gauge> {
-        let script = self.0.clone();
+        let script = self.1.then(|| self.0.clone())?;
         Some(Box::new(move || Progress {
             achieved: script.achieved.load(Ordering::Relaxed),
             activity: Some(0),
@@ -72,20 +92,23 @@ impl Work for Acting {
     }
 }
 
-struct Scripted<const IS_VITAL: bool>(Steps<Acting>, Arc<Script>);
+struct Scripted<const KIND: u8>(Steps<Acting>, Arc<Script>);
 
-impl<const IS_VITAL: bool> Actor for Scripted<IS_VITAL> {
+impl<const KIND: u8> Actor for Scripted<KIND> {
     type Context = Context<Self>;
 }
 
-impl<const IS_VITAL: bool> Supervised for Scripted<IS_VITAL> {
+impl<const KIND: u8> Supervised for Scripted<KIND> {
     const NAME: &'static str = "scripted";
-    const ROLE: Role = if IS_VITAL { Role::Vital } else { Role::OfDeployment };
+    const ROLE: Role = [Role::OfDeployment, Role::Vital, Role::Auxiliary][KIND as usize];
     type Given = Arc<Script>;
     type Work = Acting;
 
     async fn build(script: Arc<Script>, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(Scripted(Steps::new(Acting(script.clone()), place), script))
+        Ok(Scripted(
+            Steps::new(Acting(script.clone(), KIND != AUXILIARY), place),
+            script,
+        ))
     }
 
     fn steps(&mut self) -> &mut Steps<Acting> {
@@ -93,7 +116,7 @@ impl<const IS_VITAL: bool> Supervised for Scripted<IS_VITAL> {
     }
 }
 
-impl<const IS_VITAL: bool> Handler<ControlChanged> for Scripted<IS_VITAL> {
+impl<const KIND: u8> Handler<ControlChanged> for Scripted<KIND> {
     type Result = ();
 
     fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
@@ -102,13 +125,13 @@ impl<const IS_VITAL: bool> Handler<ControlChanged> for Scripted<IS_VITAL> {
     }
 }
 
-struct Run<const IS_VITAL: bool> {
+struct Run<const KIND: u8> {
     script: Arc<Script>,
-    link: Link<Scripted<IS_VITAL>>,
+    link: Link<Scripted<KIND>>,
     child: Child,
 }
 
-impl<const IS_VITAL: bool> Run<IS_VITAL> {
+impl<const KIND: u8> Run<KIND> {
     fn of(acts: &[Act]) -> Self {
         let script = Arc::new(Script {
             acts: Mutex::new(acts.iter().copied().collect()),
@@ -118,7 +141,7 @@ impl<const IS_VITAL: bool> Run<IS_VITAL> {
             exit: script.clone(),
             ..Host::real().unwrap()
         };
-        let role = Scripted::<IS_VITAL>::ROLE;
+        let role = Scripted::<KIND>::ROLE;
         let (place, link) = (
             Place::new(&host, &Metrics::default(), "scripted", role, Subject::Node),
             Link::new(&host),
@@ -152,7 +175,7 @@ fn paused(test: impl Future<Output = ()>) {
 #[test]
 fn an_actor_is_rebuilt_after_a_panic_and_a_fault_and_ends_when_fenced() {
     paused(async {
-        let run = Run::<false>::of(&[Act::Panic, Act::Fail, Act::Fence]);
+        let run = Run::<OF_DEPLOYMENT>::of(&[Act::Panic, Act::Fail, Act::Fence]);
         pass(600).await;
         assert_eq!(
             (run.shown(), run.script.steps.load(Ordering::Relaxed)),
@@ -163,10 +186,13 @@ fn an_actor_is_rebuilt_after_a_panic_and_a_fault_and_ends_when_fenced() {
 }
 
 #[test]
-fn only_a_child_of_the_node_that_keeps_failing_ends_the_process() {
+fn only_a_vital_actor_that_keeps_failing_ends_the_process() {
     paused(async {
-        let (of_deployment, twice) = (Run::<false>::of(&[Act::Panic; 9]), Run::<true>::of(&[Act::Panic; 2]));
-        let (always, rarely) = (Run::<true>::of(&[Act::Panic; 9]), Run::<true>::of(&[Act::TimeOut; 9]));
+        let (of_deployment, twice) = (
+            Run::<OF_DEPLOYMENT>::of(&[Act::Panic; 9]),
+            Run::<VITAL>::of(&[Act::Panic; 2]),
+        );
+        let (always, rarely) = (Run::<VITAL>::of(&[Act::Panic; 9]), Run::<VITAL>::of(&[Act::TimeOut; 9]));
         pass(2000).await;
         assert_eq!((of_deployment.shown().1, twice.shown().1, rarely.shown().1), (9, 2, 9));
         assert!(
@@ -182,7 +208,7 @@ fn only_a_child_of_the_node_that_keeps_failing_ends_the_process() {
 #[test]
 fn an_actor_that_fails_slowly_keeps_its_trouble_until_it_succeeds() {
     paused(async {
-        let run = Run::<false>::of(&[Act::TimeOut; 3]);
+        let run = Run::<OF_DEPLOYMENT>::of(&[Act::TimeOut; 3]);
         pass(350).await;
         assert_eq!((run.shown().0, run.trouble_seconds()), (ActorState::Failing, Some(230)));
         pass(20).await;
@@ -193,7 +219,7 @@ fn an_actor_that_fails_slowly_keeps_its_trouble_until_it_succeeds() {
 #[test]
 fn progress_ends_a_passing_fault_during_a_long_step_but_no_blocking_one() {
     paused(async {
-        let runs = [Act::Fail, Act::Block].map(|first| Run::<false>::of(&[first, Act::Hang]));
+        let runs = [Act::Fail, Act::Block].map(|first| Run::<OF_DEPLOYMENT>::of(&[first, Act::Hang]));
         pass(100).await;
         assert!(
             runs.iter().all(|run| run.trouble_seconds().is_some()),
@@ -207,16 +233,61 @@ fn progress_ends_a_passing_fault_during_a_long_step_but_no_blocking_one() {
 }
 
 #[test]
-fn a_step_without_progress_is_a_trouble_and_only_a_vital_one_fails_the_liveness() {
+fn an_actor_that_hangs_is_built_again() {
     paused(async {
-        let (vital, other) = (Run::<true>::of(&[Act::Hang]), Run::<false>::of(&[Act::Hang]));
+        let (vital, auxiliary) = (Run::<VITAL>::of(&[Act::Spin]), Run::<AUXILIARY>::of(&[Act::Hang]));
+        let others = [Act::Hang, Act::Spin].map(|act| Run::<OF_DEPLOYMENT>::of(&[act]));
+        let shown = || [auxiliary.shown(), others[0].shown(), others[1].shown()];
+        pass(1790).await;
+        assert_eq!(vital.shown(), (ActorState::Idle, 1));
+        assert_eq!(shown(), [(ActorState::Working, 0); 3]);
+        pass(60).await;
+        assert_eq!(shown(), [(ActorState::Idle, 1); 3]);
+    });
+}
+
+#[test]
+fn waiting_for_a_slow_store_is_progress() {
+    paused(async {
+        let acts = [Act::WaitForStore];
+        let (with_gauge, without) = (Run::<OF_DEPLOYMENT>::of(&acts), Run::<AUXILIARY>::of(&acts));
+        pass(7000).await;
+        assert_eq!([with_gauge.shown(), without.shown()], [(ActorState::Working, 0); 2]);
+    });
+}
+
+#[test]
+fn an_auxiliary_actor_that_keeps_failing_is_reported_until_it_works_and_ends_no_process() {
+    paused(async {
+        let runs = [&[Act::Panic; 20][..], &[Act::Hang; 2], &[Act::Panic, Act::WaitForStore]].map(Run::<AUXILIARY>::of);
+        let failing = || {
+            runs.each_ref()
+                .map(|run| run.child.place.failing_auxiliaries().remove("scripted"))
+        };
+        pass(60).await;
+        assert_eq!(failing(), [Some("panicked: injected".to_owned()), None, None]);
+        pass(2000).await;
+        assert!(matches!(failing(), [None, Some(error), None] if error.contains("no progress")));
+        pass(2000).await;
+        assert_eq!(failing(), [None, None, None]);
+        assert!(runs.iter().all(|run| run.script.exits.lock().is_empty()));
+    });
+}
+
+#[test]
+fn hanging_again_is_a_trouble_and_only_a_vital_actor_then_fails_the_liveness() {
+    paused(async {
+        let (vital, other) = (
+            Run::<VITAL>::of(&[Act::Hang; 20]),
+            Run::<OF_DEPLOYMENT>::of(&[Act::Hang; 2]),
+        );
         pass(100).await;
         assert_eq!(vital.child.place.check_live(), Ok(()));
         pass(1800).await;
         assert!(vital.child.place.check_live().unwrap_err().contains("no progress"));
         assert_eq!(
-            (other.shown().0, other.trouble_seconds()),
-            (ActorState::Stalled, Some(1900))
+            (other.shown(), other.trouble_seconds()),
+            ((ActorState::Stalled, 1), Some(1900))
         );
         assert_eq!(
             other.child.place.check_live(),
@@ -234,7 +305,7 @@ fn a_thread_that_does_not_run_its_actors_fails_the_liveness() {
         .build()
         .unwrap();
     let thread = LocalSet::new();
-    let run = thread.block_on(&runtime, async { Run::<false>::of(&[]) });
+    let run = thread.block_on(&runtime, async { Run::<OF_DEPLOYMENT>::of(&[]) });
     let live_after = async |seconds| {
         pass(seconds).await;
         run.child.place.check_live()
@@ -252,7 +323,7 @@ fn a_thread_that_does_not_run_its_actors_fails_the_liveness() {
 #[test]
 fn a_mailbox_is_bounded_and_answers_during_a_step_and_a_lost_hint_only_delays() {
     paused(async {
-        let (busy, idle) = (Run::<false>::of(&[Act::Hang]), Run::<false>::of(&[]));
+        let (busy, idle) = (Run::<OF_DEPLOYMENT>::of(&[Act::Hang]), Run::<OF_DEPLOYMENT>::of(&[]));
         pass(1).await;
         (0..1000).for_each(|_| busy.link.clone().hint(ControlChanged));
         pass(1).await;
@@ -268,7 +339,7 @@ fn a_mailbox_is_bounded_and_answers_during_a_step_and_a_lost_hint_only_delays() 
 
 #[test]
 fn idle_actors_of_deployments_pause_longer_only_while_there_are_many() {
-    async fn steps_in_a_minute<const IS_VITAL: bool>(run: &Run<IS_VITAL>, actors: usize) -> u64 {
+    async fn steps_in_a_minute<const KIND: u8>(run: &Run<KIND>, actors: usize) -> u64 {
         let place = &run.child.place;
         let _others = Vec::from_iter((0..actors).map(|_| place.add_child("other", Role::OfDeployment, Subject::Node)));
         pass(31).await;
@@ -278,9 +349,9 @@ fn idle_actors_of_deployments_pause_longer_only_while_there_are_many() {
         run.script.steps.load(Ordering::Relaxed)
     }
     paused(async {
-        let run = Run::<false>::of(&[]);
+        let run = Run::<OF_DEPLOYMENT>::of(&[]);
         assert_eq!(steps_in_a_minute(&run, 7000).await, 2);
         assert_eq!(steps_in_a_minute(&run, 700).await, 6);
-        assert_eq!(steps_in_a_minute(&Run::<true>::of(&[]), 7000).await, 6);
+        assert_eq!(steps_in_a_minute(&Run::<VITAL>::of(&[]), 7000).await, 6);
     });
 }

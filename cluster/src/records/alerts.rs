@@ -64,7 +64,7 @@ impl Alert {
 pub const COPY_ENDED: &str = "copy_ended";
 
 /// All kinds, each with what it means.
-pub const KINDS: [(&str, &str); 19] = [
+pub const KINDS: [(&str, &str); 20] = [
     ("oplog_behind", "the newest stored oplog entry is too old"),
     ("head_behind", "the head is too far behind the oplog received"),
     ("backup_problem", "a backup cannot continue without intervention"),
@@ -95,6 +95,7 @@ pub const KINDS: [(&str, &str); 19] = [
     (COPY_ENDED, "no daemon has a second copy in its settings any more"),
     ("channel_failing", "notifications to a channel fail"),
     ("space_low", "a directory of a daemon is nearly full"),
+    ("actor_failing", "a job of a daemon keeps failing or hangs"),
     (
         "unknown_option",
         "the source changed a collection in a way that this release does not know",

@@ -85,6 +85,7 @@ impl Survey {
             unreached: self.unopened.clone(),
             nodes: views.peers.health(),
             directories: views.peers.directories(),
+            failing: views.peers.failing(),
             leader_now_ms: Some(views.peers.leader_now_ms()),
         }
     }

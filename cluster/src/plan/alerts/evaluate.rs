@@ -119,6 +119,8 @@ pub struct AlertInputs {
     pub nodes: BTreeMap<NodeId, NodeHealth>,
     /// The directories of the nodes that reported them.
     pub directories: BTreeMap<NodeId, Vec<Directory>>,
+    /// The auxiliary actors of each node that keep failing, with the last error of each.
+    pub failing: BTreeMap<NodeId, BTreeMap<String, String>>,
     /// The time on the leader's clock, by which the progress of copies is recorded.
     pub leader_now_ms: Option<i64>,
 }
@@ -220,6 +222,9 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             .filter_map(|directory| space_low(state, *node, directory, limits.free_space_percent));
         found.extend(low);
     }
+    for (node, actors) in inputs.failing.iter().filter(|(node, _)| state.nodes.contains_key(node)) {
+        found.extend(actors.iter().map(|(actor, error)| actor_failing(*node, actor, error)));
+    }
     let silent = |sight: &NodeHealth| !sight.leaving && sight.silent_ms > limits.node_down_s.max(NODE_SILENT_S) * 1000;
     for (node, sight) in inputs.nodes.iter().filter(|(_, sight)| silent(sight)) {
         let address = state.nodes.get(node).map_or("", |known| known.address.as_str());
@@ -231,6 +236,19 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         });
     }
     found
+}
+
+/// An actor without which backups go on, but whose job is not done.
+pub fn actor_failing(node: NodeId, actor: &str, error: &str) -> Trouble {
+    let text = format!(
+        "its {actor} keeps failing ({error}). Backups continue, and it is retried: report this as a bug, with the file \
+         that `headwater support bundle` writes"
+    );
+    let trouble = Trouble::new("actor_failing", format!("node {node}"), &text);
+    Trouble {
+        id: format!("{}:{actor}", trouble.id),
+        ..trouble
+    }
 }
 
 /// The condition of a deployment that a user stopped.

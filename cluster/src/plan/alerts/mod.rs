@@ -9,5 +9,7 @@ mod evaluate;
 mod plan;
 
 pub use condition::{Condition, is_all_well, open_conditions, state_of};
-pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, Trouble, damage, evaluate, stopped};
+pub use evaluate::{
+    AlertInputs, Directory, ReplicaSetHealth, Thresholds, Trouble, actor_failing, damage, evaluate, stopped,
+};
 pub use plan::plan;

@@ -69,7 +69,7 @@ fn is_end_of_copy_known(state: &State, alert: &Alert, now_ms: i64) -> bool {
 
 /// Whether the subject of an alert can be judged now, or is gone.
 fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
-    if alert.kind == "space_low" {
+    if ["space_low", "actor_failing"].contains(&alert.kind.as_str()) {
         let node = state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
         return node.is_none_or(|node| inputs.directories.contains_key(node));
     }
@@ -109,6 +109,7 @@ mod tests {
     use super::super::{Condition, Thresholds, evaluate};
     use super::*;
     use crate::apply::apply;
+    use crate::records::nodes::NodeId;
 
     fn problem(since_ms: i64, reason: &str) -> Condition {
         Condition::new(BackupState::SourceUnreachable, Some(since_ms), reason.to_owned())
@@ -148,6 +149,33 @@ mod tests {
             "it begins again under the same id"
         );
         assert_eq!((begun_ms(&state), state.alerts.len()), (NOW_MS + 5, 1));
+    }
+
+    #[test]
+    fn a_failing_actor_has_an_alert_until_its_node_reports_that_it_works() {
+        let (mut state, node) = (state(), NodeId(1));
+        let address = "http://one:8100".to_owned();
+        state.cluster = "c".to_owned();
+        apply(&mut state, &Command::AddNode { token: 1, address });
+        let reported = |failing: &[(&str, &str)]| AlertInputs {
+            directories: [(node, Vec::new())].into(),
+            failing: [(
+                node,
+                failing
+                    .iter()
+                    .map(|(a, b)| ((*a).to_owned(), (*b).to_owned()))
+                    .collect(),
+            )]
+            .into(),
+            ..AlertInputs::default()
+        };
+        let mut is_open_after = |inputs: &AlertInputs| {
+            round(&mut state, inputs, NOW_MS);
+            state.alerts["actor_failing:node 1:copier"].ended_ms.is_none()
+        };
+        assert!(is_open_after(&reported(&[("copier", "panicked")])));
+        assert!(is_open_after(&AlertInputs::default()));
+        assert!(!is_open_after(&reported(&[])));
     }
 
     #[test]

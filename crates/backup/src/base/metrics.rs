@@ -91,6 +91,7 @@ impl TimedObjects {
     ) -> Result<T, StoreError> {
         let began = Instant::now();
         let answer = request.await;
+        super::work::StoreAnswers::record();
         let (metrics, label) = (&self.metrics, [operation]);
         metrics
             .requests

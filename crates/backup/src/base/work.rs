@@ -1,6 +1,8 @@
 //! The work of an actor: a plain struct with an async step, which knows nothing of actix.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// When the next step is due, unless a message comes first, and whether this one counts as a success.
@@ -53,6 +55,31 @@ pub struct Progress {
 
 /// Reads the [`Progress`] of some work while a step runs.
 pub type Gauge = Box<dyn Fn() -> Progress>;
+
+/// Counts the requests of one step that the store has answered, or that have failed.
+#[derive(Clone, Default)]
+pub struct StoreAnswers(Arc<AtomicU64>);
+
+tokio::task_local! {
+    static ANSWERS: StoreAnswers;
+}
+
+impl StoreAnswers {
+    /// Runs a step, and counts its requests.
+    pub fn counting<F: Future>(&self, step: F) -> impl Future<Output = F::Output> + use<F> {
+        ANSWERS.scope(self.clone(), step)
+    }
+
+    /// How many have ended so far.
+    pub fn count(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Records the end of a request, if a step has made it.
+    pub fn record() {
+        let _ = ANSWERS.try_with(|answers| answers.0.fetch_add(1, Ordering::Relaxed));
+    }
+}
 
 /// What an actor does, one step at a time.
 pub trait Work: Unpin + 'static {

@@ -105,6 +105,9 @@ pub struct Pong {
     /// The directories that it writes to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<Directory>,
+    /// Its auxiliary actors that keep failing, with the last error of each.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing: BTreeMap<String, String>,
     /// The nodes whose ports refuse its connections; Headwater 0.1.0 names none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusing: Vec<NodeId>,

@@ -31,6 +31,8 @@ struct Seen {
     refused_by: Vec<NodeId>,
     /// The directories that it writes to, according to its last answer.
     directories: Option<Vec<Directory>>,
+    /// Its auxiliary actors that keep failing, according to its last answer.
+    failing: BTreeMap<String, String>,
     /// When it last told the time on its clock, and that time.
     clock: Option<(Instant, i64)>,
 }
@@ -88,6 +90,7 @@ impl Sightings {
         seen.program = Some(pong.program.unwrap_or(Program::FIRST));
         seen.refused_by.clone_from(&pong.refusing);
         seen.directories = Some(pong.directories.clone());
+        seen.failing.clone_from(&pong.failing);
         seen.clock = pong.clock_ms.map(|clock_ms| (now, clock_ms));
     }
 
@@ -166,6 +169,14 @@ impl Sightings {
         said.collect()
     }
 
+    /// The auxiliary actors of each node that keep failing, according to its last answer.
+    pub fn failing(&self) -> BTreeMap<NodeId, BTreeMap<String, String>> {
+        self.nodes
+            .iter()
+            .map(|(node, seen)| (*node, seen.failing.clone()))
+            .collect()
+    }
+
     /// What this node alone knows of another. One that it has not met yet counts as having answered now.
     pub fn of(&self, node: NodeId) -> NodeHealth {
         self.nodes
@@ -191,6 +202,7 @@ impl Seen {
             refuses: false,
             refused_by: Vec::new(),
             directories: None,
+            failing: BTreeMap::new(),
             clock: None,
         }
     }
