@@ -2,9 +2,6 @@
 
 use futures::future::LocalBoxFuture;
 
-/// How many threads work on data. Compression and compaction run on the runtime's own threads, so two suffice for the rest.
-pub const DATA_LANES: usize = 2;
-
 /// The thread of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, select};
 use tokio::runtime::Handle;
 use tokio_util::task::LocalPoolHandle;
 
-use crate::lanes::{DATA_LANES, Lane, Lanes, MakeLocal};
+use crate::lanes::{Lane, Lanes, MakeLocal};
 use crate::{Blocking, Spawn};
 
 /// The error for a call from outside a tokio runtime.
@@ -64,12 +64,18 @@ pub struct Threads(OnceLock<LocalPoolHandle>);
 impl Lanes for Threads {
     #[expect(clippy::disallowed_methods, reason = "this is the way that the others must take")]
     fn start(&self, lane: Lane, make: MakeLocal) {
+        let pool = || self.0.get_or_init(|| LocalPoolHandle::new(1 + data_lanes()));
         let thread = match lane {
             Lane::Here => return drop(tokio::task::spawn_local(make())),
-            Lane::Control => DATA_LANES,
-            Lane::Data(turn) => turn % DATA_LANES,
+            Lane::Control => 0,
+            Lane::Data(turn) => 1 + turn % (pool().num_threads() - 1),
         };
-        let pool = self.0.get_or_init(|| LocalPoolHandle::new(DATA_LANES + 1));
-        pool.spawn_pinned_by_idx(make, thread);
+        pool().spawn_pinned_by_idx(make, thread);
     }
+}
+
+/// How many threads work on data: one for each core that the process may use. With a single one, every replica set would wait
+/// for the busiest.
+fn data_lanes() -> usize {
+    std::thread::available_parallelism().map_or(0, usize::from).max(2)
 }
