@@ -32,6 +32,8 @@ use crate::status::restorable;
 
 /// How long the owner of a replica set may take to report its state.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// After so many seconds, the status of a replica set does without its stores. Opening them usually takes less than one.
+const LOOKS_WHILE_OPENING: u32 = 5;
 /// How long the store may take to show the oplog of a replica set whose owner does not answer.
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -377,7 +379,7 @@ impl StatusViews {
             (!conditions.is_empty()).then(|| self.status_with(&state, id, record, None, conditions))
         };
         let mut opened = std::pin::pin!(self.opened_status(id));
-        loop {
+        for _ in 0..LOOKS_WHILE_OPENING {
             match timeout(PATIENCE / 2, &mut opened).await {
                 Ok(Ok(status)) => return Ok(status),
                 Ok(Err(refusal)) => return without_store().ok_or(refusal),
@@ -387,6 +389,8 @@ impl StatusViews {
                 return Ok(status);
             }
         }
+        let message = format!("{id} is still being opened, since its store is large or slow");
+        Err(Refusal::new(RefusalKind::Unavailable, message))
     }
 
     async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {

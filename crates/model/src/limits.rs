@@ -132,6 +132,8 @@ pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 128 << 10;
 /// A store that gives no answer for so many seconds is unreachable. A MongoDB store elects a primary within less, and the
 /// alert still opens within a minute.
 pub const STORE_SILENT_S: u64 = 30;
+/// Directories of a bucket that are listed at once: those of 1000 deployments then take a quarter of a minute on a distant one.
+pub const LISTINGS_AT_ONCE: usize = 16;
 /// Blocks in memory in a block cache.
 pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
 /// Replica sets of other owners whose pack indexes a daemon keeps between requests; each has a block cache too.

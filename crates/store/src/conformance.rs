@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 
-use crate::objects::{Objects, Put, StoreError};
+use crate::objects::{Objects, Part, Put, StoreError};
 
 /// A broken promise of a store.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -215,6 +215,17 @@ async fn listings_are_complete_and_sorted(store: &Store) -> Outcome {
                 .map(|object| (object.key, object.size))
                 .collect::<Vec<_>>(),
             due,
+        )?;
+    }
+    for start in ["list/", "list/1", &keys[3], "list/z"] {
+        let listed = store.list_part("list/", Part::After(start)).await.keeps(P)?;
+        let due = keys
+            .iter()
+            .filter(|key| key.starts_with("list/") && key.as_str() > start);
+        same(
+            P,
+            Vec::from_iter(listed.into_iter().map(|object| object.key)),
+            due.cloned().collect(),
         )?;
     }
     Ok(())

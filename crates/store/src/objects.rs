@@ -169,6 +169,25 @@ pub struct ObjectMeta {
     pub size: u64,
 }
 
+/// The objects of a listing that the caller needs. A versioned bucket keeps a marker for each deleted object, and a listing takes
+/// the longer, the more of them it passes. A busy replica set leaves 172 800 a day, one for each oplog slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part<'a> {
+    /// All.
+    All,
+    /// Those whose key sorts after this one, which need not exist.
+    After(&'a str),
+    /// All but the slices of oplogs, which the store may leave out if the oplog has other objects.
+    WithoutSlices,
+}
+
+impl Part<'_> {
+    /// Whether a listing of this part may have the key.
+    pub fn admits(self, key: &str) -> bool {
+        !matches!(self, Part::After(start) if key <= start)
+    }
+}
+
 /// A backing store. Keys are `/`-separated, each part of `[A-Za-z0-9._-]`, none beginning with a dot; no key is also a
 /// folder of another (`a` and `a/b` never exist together). Other keys are [`StoreError::Refused`].
 ///
@@ -194,6 +213,12 @@ pub trait Objects: Send + Sync + 'static {
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError>;
     /// All objects whose key begins with `prefix`, sorted by key.
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError>;
+    /// A part of that listing. A wrapper passes the call on.
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        let mut listed = self.list(prefix).await?;
+        listed.retain(|object| part.admits(&object.key));
+        Ok(listed)
+    }
     /// Removes an object; it is no error if there is none.
     async fn delete(&self, key: &str) -> Result<(), StoreError>;
     /// The length of one object in bytes.

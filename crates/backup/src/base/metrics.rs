@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_store::block_id::BlockNaming;
-use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
 use tokio::time::Instant;
 
@@ -130,7 +130,11 @@ impl Objects for TimedObjects {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.timed("list", self.inner.list(prefix)).await
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.timed("list", self.inner.list_part(prefix, part)).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {

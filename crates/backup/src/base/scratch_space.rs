@@ -12,7 +12,7 @@ use headwater_host::Host;
 use headwater_host::real::disk_space;
 use headwater_model::{DeploymentName, limits, readable};
 use headwater_store::backend::directory::DirectoryObjects;
-use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use parking_lot::Mutex;
 
 /// The bytes that were written to each temporary directory, by deployment. Cheap to clone.
@@ -105,7 +105,11 @@ impl Objects for Counted {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.inner.list(prefix).await
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.inner.list_part(prefix, part).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {

@@ -13,8 +13,8 @@ use headwater_host::Host;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::images::ImageStore;
-use headwater_store::objects::{Objects, StoreError};
-use headwater_store::oplog_store::{OplogStore, Walked};
+use headwater_store::objects::{Objects, Part, StoreError};
+use headwater_store::oplog_store::{OplogStore, Walked, slices_from};
 use headwater_store::repository::prefix;
 use headwater_store::sealed::{Keyring, SealedObjects, record};
 use headwater_store::{markers, ownership, release};
@@ -108,7 +108,7 @@ pub async fn scan_store(
         || "rs/".to_owned(),
         |name| format!("rs/{}/", Directories::of(pieces).directory(name)),
     );
-    for object in objects.list(&folder).await? {
+    for object in objects.list_part(&folder, Part::WithoutSlices).await? {
         record_object(&mut found.sets, &object.key);
     }
     for piece in pieces {
@@ -303,15 +303,19 @@ pub async fn detect_running_cluster(
 /// The names of the objects that a running cluster writes all the time.
 async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Result<BTreeSet<String>, StoreError> {
     let mut folders = vec![catalog::FOLDER.to_owned(), markers::FOLDER.to_owned()];
+    let mut listed = Vec::new();
     for (set, there) in &found.sets {
         folders.push(format!("{}fence/", prefix(set)));
-        if let Some(newest) = there.incarnations.keys().next_back() {
-            folders.extend(["images", "oplog", "sync"].map(|kind| format!("{}{kind}/{:016x}/", prefix(set), newest.0)));
+        if let Some((newest, contents)) = there.incarnations.last_key_value() {
+            let [images, sync, oplog] =
+                ["images", "sync", "oplog"].map(|kind| format!("{}{kind}/{:016x}/", prefix(set), newest.0));
+            folders.extend([images, sync]);
+            let start = slices_from(&oplog, contents.oplog.map_or(0, |(_, tip)| tip.ts.seconds()));
+            listed.extend(objects.list_part(&oplog, Part::After(&start)).await?);
         }
     }
-    let mut keys = BTreeSet::new();
     for folder in folders {
-        keys.extend(objects.list(&folder).await?.into_iter().map(|object| object.key));
+        listed.extend(objects.list(&folder).await?);
     }
-    Ok(keys)
+    Ok(listed.into_iter().map(|object| object.key).collect())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
 /// Passes reads on, and nothing else.
 pub struct ReadOnly(pub Arc<dyn Objects>);
@@ -35,7 +35,11 @@ impl Objects for ReadOnly {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.0.list(prefix).await
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.0.list_part(prefix, part).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {

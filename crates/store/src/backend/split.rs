@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
 /// A backing store that consists of up to three others.
 pub struct SplitObjects {
@@ -78,8 +78,12 @@ impl Objects for SplitObjects {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         if is_decided(prefix) {
-            return self.of(prefix).list(prefix).await;
+            return self.of(prefix).list_part(prefix, part).await;
         }
         let mut listed = Vec::new();
         for (store, own) in [
@@ -97,7 +101,7 @@ impl Objects for SplitObjects {
                     StoreSelector::Sync => self.sync.is_none(),
                 },
             };
-            let of_one = store.list(prefix).await?.into_iter();
+            let of_one = store.list_part(prefix, part).await?.into_iter();
             listed.extend(of_one.filter(|object| belongs(&object.key)));
         }
         listed.sort_by(|a, b| a.key.cmp(&b.key));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use answers::{Answers, End, Kind};
 use space::Space;
 
@@ -172,8 +172,12 @@ impl Objects for Monitored {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.health
-            .watched((prefix, Kind::List, 0), self.objects.list(prefix))
+            .watched((prefix, Kind::List, 0), self.objects.list_part(prefix, part))
             .await
     }
 

@@ -47,6 +47,11 @@ pub fn slices_from(directory: &str, second: u32) -> String {
     format!("{directory}{second:08x}")
 }
 
+/// A name that sorts after all slices of a directory, and before its manifests and segments.
+pub fn after_all_slices(directory: &str) -> String {
+    format!("{directory}g")
+}
+
 /// The manifest of this number.
 pub fn manifest(folder: &str, number: u64) -> String {
     format!("{folder}manifest/{number:016x}")

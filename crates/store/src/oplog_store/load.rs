@@ -2,20 +2,24 @@
 //! Only a damaged manifest keeps an oplog from opening; a damaged slice costs its own entries.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_model::{Optime, Ts};
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
+use tokio::time::Instant;
 
 use super::index::{ChainPosition, Index, Manifest};
 use super::keys::{self, Kind};
 use super::{MANIFEST, OplogStore, Walked};
 use crate::json_record;
-use crate::objects::{ObjectMeta, StoreError};
+use crate::objects::{ObjectMeta, Part, StoreError};
 
 /// A maintainer may change the manifest during the listing; it does so at most every few seconds.
 const ATTEMPTS: usize = 8;
+/// For so long, listings begin at the floor that is known, which saves two requests. They pass at most 1200 merged slices then.
+const FLOOR_KNOWN_FOR: Duration = Duration::from_mins(10);
 
 /// The objects of an oplog by kind.
 #[derive(Default)]
@@ -72,9 +76,23 @@ impl OplogStore {
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let mut before = None;
         for _ in 0..ATTEMPTS {
-            let listing = self.listing_without_holes().await?;
+            let is_recent = self.refreshed.lock().is_some_and(|at| at.elapsed() < FLOOR_KNOWN_FOR);
+            let known = self.index().as_ref().map(|index| index.manifest.floor().after);
+            let from = match known.filter(|_| is_recent) {
+                Some(floor) => floor,
+                None => match self.newest_manifest().await? {
+                    Some(number) => self.floor_of(number).await?,
+                    None => return Ok(()),
+                },
+            };
+            let listing = self.listing_without_holes(from).await?;
             let Some(newest) = listing.newest() else { return Ok(()) };
             let loaded = self.load(newest, listing.slices).await;
+            if loaded.as_ref().is_ok_and(|index| index.manifest.floor().after < from) {
+                // The store was set back, so the listing lacks slices that count.
+                *self.refreshed.lock() = None;
+                continue;
+            }
             // A listed object is gone, or the slices do not begin where the manifest says: the manifest may have been
             // replaced meanwhile. If the next look shows the same, the damage is real.
             let fault = match &loaded {
@@ -91,6 +109,7 @@ impl OplogStore {
                     Some(known) => known.replace(index),
                     known => *known = Some(index),
                 }
+                *self.refreshed.lock() = Some(Instant::now());
                 return Ok(());
             }
             before = fault;
@@ -103,10 +122,10 @@ impl OplogStore {
 
     /// A listing during concurrent appends may show a later slice without an earlier one. A slice is written only once
     /// the one before it exists, so a second listing is complete up to the last slice of the first.
-    async fn listing_without_holes(&self) -> Result<Listing, StoreError> {
+    async fn listing_without_holes(&self, from: Optime) -> Result<Listing, StoreError> {
         // Before the listing, which may also miss a slice that this process appends meanwhile.
         let known = self.index().as_ref().map(|index| index.tip.after);
-        let first = self.listing().await?;
+        let first = self.listing(from).await?;
         let Some(last) = first.slices.keys().next_back().copied() else {
             return Ok(first);
         };
@@ -114,28 +133,63 @@ impl OplogStore {
         if known.is_some_and(|tip| last <= tip) {
             return Ok(first);
         }
-        let mut second = self.listing().await?;
+        let mut second = self.listing(from).await?;
         second.slices.retain(|previous, _| *previous <= last);
         Ok(second)
     }
 
-    /// All objects of the oplog.
-    pub async fn listing(&self) -> Result<Listing, StoreError> {
-        Ok(Listing::new(&self.folder, self.objects.list(&self.folder).await?))
+    /// The manifests, the segments, and the slices from about this position on.
+    async fn listing(&self, from: Optime) -> Result<Listing, StoreError> {
+        let start = keys::slices_from(&self.folder, from.ts.seconds());
+        let objects = self.objects.list_part(&self.folder, Part::After(&start)).await?;
+        Ok(Listing::new(&self.folder, objects))
+    }
+
+    /// The objects of the oplog, including those that no longer count.
+    ///
+    /// A clean removes manifests last and in their order, so the slices before the floor of the oldest one are gone, and a
+    /// bucket is listed from there. That misses the rare slice that a paused writer stores under a freed name.
+    pub(super) async fn listing_with_leftovers(&self) -> Result<Listing, StoreError> {
+        if !self.objects.bills_requests(&self.folder) {
+            return self.listing(Optime::ZERO).await;
+        }
+        let from = match self.manifests().await?.into_iter().min() {
+            Some(oldest) => self.floor_of(oldest).await?,
+            None => Optime::ZERO,
+        };
+        self.listing(from).await
     }
 
     /// The number of the current manifest, read from the store.
     pub async fn newest_manifest(&self) -> Result<Option<u64>, StoreError> {
-        let manifests = self.objects.list(&format!("{}manifest/", self.folder)).await?;
-        Ok(Listing::new(&self.folder, manifests).newest())
+        Ok(self.manifests().await?.into_iter().max())
     }
 
-    async fn load(&self, number: u64, mut slices: BTreeMap<Optime, u64>) -> Result<Index, StoreError> {
+    async fn manifests(&self) -> Result<Vec<u64>, StoreError> {
+        let manifests = self.objects.list(&format!("{}manifest/", self.folder)).await?;
+        Ok(Listing::new(&self.folder, manifests).manifests)
+    }
+
+    /// The floor of a manifest; zero if that was replaced meanwhile, or is damaged.
+    async fn floor_of(&self, number: u64) -> Result<Optime, StoreError> {
+        match self.manifest(number).await {
+            Ok(manifest) => Ok(manifest.floor().after),
+            Err(StoreError::NotFound(_) | StoreError::Damaged { .. }) => Ok(Optime::ZERO),
+            Err(other) => Err(other),
+        }
+    }
+
+    async fn manifest(&self, number: u64) -> Result<Manifest, StoreError> {
         let key = keys::manifest(&self.folder, number);
         let manifest: Manifest = json_record::open(MANIFEST, &key, &self.objects.get(&key).await?)?;
         if (&manifest.replica_set, manifest.incarnation) != (&self.replica_set, self.incarnation) {
             return Err(StoreError::damaged(&key, "it belongs to another oplog"));
         }
+        Ok(manifest)
+    }
+
+    async fn load(&self, number: u64, mut slices: BTreeMap<Optime, u64>) -> Result<Index, StoreError> {
+        let manifest = self.manifest(number).await?;
         let floor = manifest.floor().clone();
         let mut index = Index {
             manifest,

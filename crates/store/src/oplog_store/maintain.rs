@@ -314,7 +314,7 @@ impl OplogStore {
     /// A segment with a higher number than the current manifest stays: the manifest that refers to it may be about to
     /// be written.
     async fn clean(&self) -> Result<(), StoreError> {
-        let listing = self.listing().await?;
+        let listing = self.listing_with_leftovers().await?;
         self.refresh().await?;
         let manifest = self.read_index(|index| index.manifest.clone())?;
         self.unmerged_keys.lock().forget_before(manifest.floor().after);
@@ -356,7 +356,7 @@ impl OplogStore {
     /// a crash an unbroken chain is left, which another call removes. Returns the number of removed objects.
     pub async fn remove_all(&self) -> Result<u64, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
-        let listing = self.listing().await?;
+        let listing = self.listing_with_leftovers().await?;
         let slices = listing.slices.into_keys().rev();
         let slices = slices.map(|previous| keys::slice(&self.folder, previous));
         let segments = listing.segments.into_iter().map(|(_, key)| key);

@@ -37,7 +37,8 @@ pub use crate::slice_error::SliceError;
 pub use heal::OtherOplogs;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
-pub(crate) use keys::{second_of_slice, slices_from};
+pub use keys::slices_from;
+pub(crate) use keys::{after_all_slices, second_of_slice};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
 pub use select::Selection;
@@ -62,6 +63,8 @@ pub struct OplogStore {
     maintaining: tokio::sync::Mutex<()>,
     /// When this process last listed the manifests and knew the newest one.
     looked: Mutex<Option<Instant>>,
+    /// When the index was last read from the store.
+    refreshed: Mutex<Option<Instant>>,
     /// When a listing last showed that there is nothing to merge.
     found_idle: Mutex<Option<Instant>>,
     /// Key and index of the segment that was read last.
@@ -72,7 +75,7 @@ pub struct OplogStore {
 }
 
 impl OplogStore {
-    /// Opens the oplog of an incarnation under `prefix` (ends with `/`): one listing, the manifest, the last slice.
+    /// Opens the oplog of an incarnation under `prefix` (ends with `/`): the manifest, a listing, the last slice.
     /// An oplog that was not begun opens empty.
     pub async fn open(
         objects: Arc<dyn Objects>,
@@ -102,6 +105,7 @@ impl OplogStore {
             appending: tokio::sync::Mutex::default(),
             maintaining: tokio::sync::Mutex::default(),
             looked: Mutex::default(),
+            refreshed: Mutex::default(),
             found_idle: Mutex::default(),
             segment: Mutex::default(),
             unmerged_keys: Mutex::default(),

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::format::{self, CHUNK, SALT, SealFault, Span};
 use super::secret::DataKey;
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key};
 
 /// The most lengths that are remembered, in about 40 bytes each; then all are forgotten and requested again.
 const LENGTHS_MAX: usize = 1 << 20;
@@ -140,7 +140,11 @@ impl Objects for SealedObjects {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        let mut listed = self.objects.list(prefix).await?;
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        let mut listed = self.objects.list_part(prefix, part).await?;
         for object in &mut listed {
             self.remember(&object.key, object.size);
             // What cannot be a sealed object has no content; reading it reports damage.

@@ -10,6 +10,7 @@ mod client;
 mod connect;
 mod credentials;
 mod failure;
+mod listing;
 mod locks;
 mod retries;
 mod s3;
@@ -21,7 +22,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
@@ -32,7 +32,7 @@ pub use locks::{Extension, LockRule};
 pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix, check_range};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, check_range};
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
 const CONFLICTS: usize = 5;
@@ -123,31 +123,6 @@ impl BucketObjects {
         Err(error)
     }
 
-    async fn list_prefix(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        if let Some(past) = &self.past {
-            let below = past
-                .range(prefix.to_owned()..)
-                .take_while(|(key, _)| key.starts_with(prefix));
-            return Ok(below
-                .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
-                .collect());
-        }
-        // The crate lists whole folders; other objects in this one are ignored.
-        let folder = prefix.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let folder = Path::parse(format!("{}{folder}", self.prefix)).map_err(|e| StoreError::refused(prefix, e))?;
-        let listed = self.store.list(Some(&folder)).try_filter_map(|meta| {
-            let key = meta.location.as_ref().strip_prefix(self.prefix.as_str());
-            let key = key.filter(|key| key.starts_with(prefix)).map(str::to_owned);
-            std::future::ready(Ok(key.map(|key| ObjectMeta { key, size: meta.size })))
-        });
-        let mut listed: Vec<_> = listed.try_collect().await.map_err(|e| match failure(prefix, &e) {
-            StoreError::NotFound(key) => StoreError::unavailable(&key, "the bucket cannot be listed"),
-            other => other,
-        })?;
-        listed.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(listed)
-    }
-
     async fn head(&self, key: &str, path: &Path) -> Result<u64, StoreError> {
         if let Some((_, size)) = self.version(key)? {
             return Ok(*size);
@@ -220,8 +195,15 @@ impl Objects for BucketObjects {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        self.list_prefix(prefix).await
+        match part {
+            Part::WithoutSlices if self.past.is_none() => self.list_without_slices(prefix).await,
+            _ => self.list_prefix(prefix, part).await,
+        }
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {

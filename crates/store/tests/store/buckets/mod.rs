@@ -12,7 +12,7 @@ use headwater_model::{Epoch, StoreUri};
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::blocks::Blocks;
 use headwater_store::conformance;
-use headwater_store::objects::{Objects, StoreError};
+use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 use headwater_store::pack::{PackSettings, PackStore};
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
@@ -120,6 +120,39 @@ async fn a_slice_costs_one_write_and_no_listing() {
     assert!(idle["LIST"] <= 60, "{idle:?}");
     assert!(idle.values().sum::<usize>() <= 2 * 360, "{idle:?}");
     assert_eq!(oplog(&objects).await.range(), store.range());
+}
+
+#[tokio::test]
+async fn no_listing_passes_the_slices_that_were_merged_or_trimmed() {
+    if own_environment::ran("no_listing_passes_the_slices_that_were_merged_or_trimmed", None).await {
+        return;
+    }
+    let host = Host::real().unwrap();
+    let service = Service::start(&host, "127.0.0.1").await;
+    let objects = with_key(&service, &host).await;
+    let (store, mut frames) = (oplog(&objects).await, chain(1010).into_iter());
+    store.begin(at(0)).await.unwrap();
+    let all = MergeSettings {
+        min_slices: 1,
+        keep_slices: 1,
+        ..MergeSettings::default()
+    };
+    for count in [1000, 10] {
+        for frame in frames.by_ref().take(count) {
+            store.append(frame).await.unwrap();
+        }
+        service.take_deleted_passed();
+        assert!(store.merge_small(all).await.unwrap().slices > 0);
+    }
+    store.trim(at(2004)).await.unwrap();
+    let reopened = oplog(&objects).await;
+    assert_eq!(reopened.range(), store.range());
+    let outline = objects.list_part("rs/", Part::WithoutSlices).await.unwrap();
+    assert_eq!(outline.len(), 2, "the manifest and a segment: {outline:?}");
+    reopened.remove_all().await.unwrap();
+    let passed = service.take_deleted_passed();
+    assert!(passed < 200, "{passed}");
+    assert_eq!(objects.list("rs/").await.unwrap(), []);
 }
 
 /// The writer's index is that of a daemon that was paused while another one continued.

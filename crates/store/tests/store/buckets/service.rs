@@ -1,7 +1,7 @@
 //! A simulated S3 on this machine that records every request: objects in memory, conditions, ranges, and listings in
 //! pages. It also accepts requests as a proxy does, and answers as the metadata service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -28,6 +28,9 @@ pub struct Request {
 #[derive(Default)]
 struct State {
     objects: BTreeMap<String, Vec<u8>>,
+    /// The names that a versioned bucket would keep as delete markers, and how many of them listings have passed.
+    deleted: BTreeSet<String>,
+    deleted_passed: usize,
     requests: Vec<Request>,
     /// If set, only this key is accepted.
     key_id: Option<String>,
@@ -90,6 +93,11 @@ impl Service {
         counts
     }
 
+    /// How many deleted names listings have passed since the last call.
+    pub fn take_deleted_passed(&self) -> usize {
+        std::mem::take(&mut self.state().deleted_passed)
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -150,7 +158,7 @@ impl Service {
             return fault("404 Not Found", method, code);
         }
         if is_list {
-            return whole("200 OK", method, listing(&state.objects, query).as_bytes());
+            return whole("200 OK", method, listing(&mut state, query).as_bytes());
         }
         match method {
             "PUT" if header(head, "if-none-match").is_some() && state.objects.contains_key(key) => {
@@ -162,6 +170,7 @@ impl Service {
             }
             "DELETE" => {
                 state.objects.remove(key);
+                state.deleted.insert(key.to_owned());
                 whole("204 No Content", method, b"")
             }
             _ => match state.objects.get(key) {
@@ -211,7 +220,7 @@ fn ranged(method: &str, range: Option<String>, object: &[u8]) -> Vec<u8> {
     response("206 Partial Content", &more, part.len(), part)
 }
 
-fn listing(objects: &BTreeMap<String, Vec<u8>>, query: &str) -> String {
+fn listing(state: &mut State, query: &str) -> String {
     let option = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         pairs
@@ -219,10 +228,26 @@ fn listing(objects: &BTreeMap<String, Vec<u8>>, query: &str) -> String {
             .map(|(_, value)| value.replace("%2F", "/"))
     };
     let prefix = option("prefix").unwrap_or_default();
-    let after = option("continuation-token").unwrap_or_default();
-    let mut found = objects
+    let after = option("continuation-token")
+        .or(option("start-after"))
+        .unwrap_or_default();
+    let is_asked = |key: &String| key.starts_with(&prefix) && *key > after;
+    let directory_of = |key: &String| {
+        let end = option("delimiter").and(key[prefix.len()..].find('/'))?;
+        Some(key[..=prefix.len() + end].to_owned())
+    };
+    let is_listed = |key: &&String| is_asked(key) && directory_of(key).is_none();
+    state.deleted_passed += state.deleted.iter().filter(is_listed).count();
+    let directories: BTreeSet<_> = state
+        .objects
+        .keys()
+        .filter(|key| is_asked(key))
+        .filter_map(directory_of)
+        .collect();
+    let directories = directories
         .iter()
-        .filter(|(key, _)| key.starts_with(&prefix) && **key > after);
+        .map(|name| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"));
+    let mut found = state.objects.iter().filter(|(key, _)| is_listed(key));
     let page: Vec<_> = found.by_ref().take(PAGE).collect();
     let contents = page.iter().map(|(key, object)| {
         let size = object.len();
@@ -230,7 +255,7 @@ fn listing(objects: &BTreeMap<String, Vec<u8>>, query: &str) -> String {
             "<Contents><Key>{key}</Key><LastModified>2026-12-18T12:00:00.000Z</LastModified><ETag>\"e\"</ETag><Size>{size}</Size></Contents>"
         )
     });
-    let contents: String = contents.collect();
+    let contents: String = contents.chain(directories).collect();
     let next = match (found.next(), page.last()) {
         (Some(_), Some((key, _))) => format!("<NextContinuationToken>{key}</NextContinuationToken>"),
         _ => String::new(),

@@ -1,0 +1,103 @@
+//! Listings of a bucket that avoid the delete markers of oplog slices; see [`Part`].
+
+use futures::{StreamExt, TryStreamExt, stream};
+use headwater_model::limits;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore};
+
+use super::BucketObjects;
+use super::failure::failure;
+use crate::objects::{ObjectMeta, Part, StoreError};
+use crate::oplog_store::after_all_slices;
+
+/// The objects that a listing has found, and the directories that are still to be listed.
+type Level = (Vec<ObjectMeta>, Vec<String>);
+
+impl BucketObjects {
+    pub(super) async fn list_prefix(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        if let Some(past) = &self.past {
+            let below = past
+                .range(prefix.to_owned()..)
+                .take_while(|(key, _)| key.starts_with(prefix));
+            return Ok(below
+                .filter(|(key, _)| part.admits(key))
+                .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
+                .collect());
+        }
+        // The crate lists whole directories; other objects in this one are ignored.
+        let directory = self.location(prefix.rsplit_once('/').map_or("", |(directory, _)| directory))?;
+        let found = match part {
+            Part::After(start) => self.store.list_with_offset(Some(&directory), &self.location(start)?),
+            Part::All | Part::WithoutSlices => self.store.list(Some(&directory)),
+        };
+        let listed = found.try_filter_map(|meta| {
+            let object = self.object(&meta);
+            std::future::ready(Ok(object.filter(|o| o.key.starts_with(prefix) && part.admits(&o.key))))
+        });
+        let mut listed: Vec<_> = listed.try_collect().await.map_err(|e| listing_failure(prefix, &e))?;
+        listed.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(listed)
+    }
+
+    /// Descends level by level to the directories of the oplogs, and lists those from the end of their slices.
+    pub(super) async fn list_without_slices(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        let (mut all, mut directories) = (Vec::new(), vec![prefix.to_owned()]);
+        while !directories.is_empty() {
+            let levels = stream::iter(std::mem::take(&mut directories)).map(|directory| self.level(directory));
+            let mut levels = levels.buffered(limits::LISTINGS_AT_ONCE);
+            while let Some((objects, below)) = levels.try_next().await? {
+                all.extend(objects);
+                directories.extend(below);
+            }
+        }
+        all.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(all)
+    }
+
+    async fn level(&self, prefix: String) -> Result<Level, StoreError> {
+        let whole = async || Ok((self.list_prefix(&prefix, Part::All).await?, Vec::new()));
+        match prefix.split('/').collect::<Vec<_>>()[..] {
+            ["rs", ""] | ["rs", _, ""] | ["rs", _, _, ""] | ["rs", _, _, "oplog", ""] => {
+                let directory = self.location(&prefix)?;
+                let found = self.store.list_with_delimiter(Some(&directory)).await;
+                let found = found.map_err(|e| listing_failure(&prefix, &e))?;
+                let below = found.common_prefixes.iter().filter_map(|path| self.key_of(path));
+                Ok((
+                    found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
+                    below.map(|key| format!("{key}/")).collect(),
+                ))
+            }
+            ["rs", _, _, "oplog", _, ""] => {
+                let others = self
+                    .list_prefix(&prefix, Part::After(&after_all_slices(&prefix)))
+                    .await?;
+                if others.is_empty() {
+                    whole().await
+                } else {
+                    Ok((others, Vec::new()))
+                }
+            }
+            _ => whole().await,
+        }
+    }
+
+    fn location(&self, name: &str) -> Result<Path, StoreError> {
+        Path::parse(format!("{}{name}", self.prefix)).map_err(|e| StoreError::refused(name, e))
+    }
+
+    fn key_of<'a>(&self, path: &'a Path) -> Option<&'a str> {
+        path.as_ref().strip_prefix(self.prefix.as_str())
+    }
+
+    fn object(&self, meta: &object_store::ObjectMeta) -> Option<ObjectMeta> {
+        let key = self.key_of(&meta.location)?.to_owned();
+        Some(ObjectMeta { key, size: meta.size })
+    }
+}
+
+fn listing_failure(prefix: &str, error: &Error) -> StoreError {
+    match failure(prefix, error) {
+        StoreError::NotFound(key) => StoreError::unavailable(&key, "the bucket cannot be listed"),
+        other => other,
+    }
+}
