@@ -669,6 +669,7 @@ impl Command {
             }
             Command::PublishRepair { repaired, .. } if repaired.is_copy => Level::THIRD,
             Command::SetFilter { leaving: Some(_), .. } => Level::FOURTH,
+            Command::SetSchedule { retention, .. } if retention.yearly_snapshot_retention_years > 0 => Level::FOURTH,
             Command::RecordMembers { .. }
             | Command::AddDeployment { filter: Some(_), .. }
             | Command::SetFilter { .. }

@@ -3,7 +3,7 @@
 use headwater_model::{DeploymentName, StoreUri, limits, written};
 use serde::{Deserialize, Serialize};
 
-use crate::quantity::{days, hours, months, weeks};
+use crate::quantity::{days, hours, months, weeks, years};
 use crate::settings::{on_or_off, time_between};
 use crate::yaml;
 
@@ -37,6 +37,8 @@ pub struct Tiers<T> {
     pub weekly: Option<T>,
     /// Months for the first of a month.
     pub monthly: Option<T>,
+    /// Years for the first of a year.
+    pub yearly: Option<T>,
     /// Hours of the point-in-time window.
     pub window: Option<T>,
 }
@@ -102,6 +104,7 @@ fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
             daily: tiers.daily.as_deref().map(written::value).map(days).transpose()?,
             weekly: tiers.weekly.as_deref().map(written::value).map(weeks).transpose()?,
             monthly: tiers.monthly.as_deref().map(written::value).map(months).transpose()?,
+            yearly: tiers.yearly.as_deref().map(written::value).map(years).transpose()?,
             window: tiers.window.as_deref().map(written::value).map(hours).transpose()?,
         },
         interval_seconds: time_between(
@@ -132,8 +135,8 @@ mod tests {
     #[test]
     fn the_file_and_the_variable_take_the_same_list() {
         let file = "store:\n  copies:\n    - name: vault\n      uri: s3://vault/prod\n      extendLocks: on\n      \
-                    retention: {daily: 30, monthly: 13mo, window: 3d}\n";
-        let variable = "[{name: vault, uri: 's3://vault/prod', extendLocks: true, retention: {daily: 30d, monthly: 13, window: 72}}]";
+                    retention: {daily: 30, monthly: 13mo, yearly: 7y, window: 3d}\n";
+        let variable = "[{name: vault, uri: 's3://vault/prod', extendLocks: true, retention: {daily: 30d, monthly: 13, yearly: 7, window: 72}}]";
         let read = from_file(file).unwrap();
         assert_eq!(
             (
@@ -143,6 +146,7 @@ mod tests {
             ),
             (Some(72), None, 120)
         );
+        assert_eq!(read[0].retention.yearly, Some(7));
         assert_eq!(read, copies(variable).unwrap());
         assert_eq!(read, from_file(&file.replace('\n', "\r\n")).unwrap());
         assert_eq!(from_file("store:\n  copies:\n"), Ok(vec![]));

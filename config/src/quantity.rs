@@ -117,6 +117,12 @@ pub fn months(text: &str) -> Result<u32, String> {
     count.map_err(|_| format!("{text:?} is not a number of months, such as 13 or 13mo"))
 }
 
+/// Parses a number of years.
+pub fn years(text: &str) -> Result<u32, String> {
+    let count = text.trim().strip_suffix('y').unwrap_or(text).trim().parse();
+    count.map_err(|_| format!("{text:?} is not a number of years, such as 7 or 7y"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,6 @@ use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_host::real::read_text;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, SourceChanged};
-use headwater_protocol::retention::ScheduleView;
 
 use crate::cli::{complete, deployment, schedule, typed, uri};
 use crate::output::Format;
@@ -142,7 +141,7 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
                 last = Some(view);
             }
             Request::Schedule(body) => {
-                let _: ScheduleView = client.post(&format!("{route}/schedule"), body).await?;
+                schedule::set(client, &format!("{route}/schedule"), body).await?;
             }
         }
     }

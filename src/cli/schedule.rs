@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
-use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks};
+use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks, years};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
@@ -21,7 +21,7 @@ use crate::restore_point;
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
   headwater schedule show shop
-  headwater schedule set shop --interval 1h --base 2d --daily 7d --weekly 4w --monthly 13mo
+  headwater schedule set shop --interval 1h --base 2d --daily 7d --weekly 4w --monthly 13mo --yearly 7y
   headwater schedule set shop --at '02:00 Europe/Berlin'\n")]
 pub enum Schedule {
     /// Show the schedule, the next ten snapshots, and why each existing one is kept
@@ -75,6 +75,9 @@ pub struct Change {
     /// Months to keep the first snapshot of each month
     #[arg(long, value_name = "MONTHS", value_parser = months)]
     monthly: Option<u32>,
+    /// Years to keep the first snapshot of each year
+    #[arg(long, value_name = "YEARS", value_parser = years)]
+    yearly: Option<u32>,
     /// Point-in-time window: how many hours back any point in time can be restored
     #[arg(long, value_name = "HOURS", value_parser = hours)]
     window: Option<u32>,
@@ -142,6 +145,7 @@ impl Change {
             daily_snapshot_retention_days: self.daily,
             weekly_snapshot_retention_weeks: self.weekly,
             monthly_snapshot_retention_months: self.monthly,
+            yearly_snapshot_retention_years: self.yearly,
             point_in_time_window_hours: self.window,
             stop_balancer: self.stop_balancer,
         })
@@ -162,10 +166,7 @@ impl Schedule {
                 name,
                 change,
                 dry_run: false,
-            } => {
-                let view: ScheduleView = client.post(&place(&name), &change.request()?).await?;
-                format.print(&view, text)
-            }
+            } => format.print(&set(client, &place(&name), &change.request()?).await?, text),
             Schedule::Set { name, change, .. } => {
                 let now: ScheduleView = client.get(&place(&name)).await?;
                 let then = tried(client, &place(&name), &change.request()?).await?;
@@ -175,22 +176,28 @@ impl Schedule {
     }
 }
 
+/// Changes a schedule.
+pub(super) async fn set(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
+    // An older daemon would ignore this tier, and report success.
+    if change.yearly_snapshot_retention_years.is_some_and(|years| years > 0) {
+        tried(client, place, change).await?;
+    }
+    client.post(place, change).await
+}
+
 /// The schedule as a change would make it. The request is a GET, so that an old service, which ignores the change, does not
 /// carry it out.
 pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
-    let change = serde_json::to_string(change).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
-    let change = utf8_percent_encode(&change, NON_ALPHANUMERIC);
-    let view: ScheduleView = client.get(&format!("{place}?change={change}")).await?;
-    match view.dry_run {
-        true => Ok(view),
-        false => {
-            let failure = Failure::new(
-                Exit::Conflict,
-                "the backup server runs an older version, which cannot preview a schedule",
-            );
-            Err(failure.help("upgrade it; nothing was changed"))
-        }
-    }
+    let json = serde_json::to_string(change).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+    let json = utf8_percent_encode(&json, NON_ALPHANUMERIC);
+    let view: ScheduleView = client.get(&format!("{place}?change={json}")).await?;
+    let lack = match change.yearly_snapshot_retention_years {
+        _ if !view.dry_run => "preview a schedule",
+        Some(years) if years != view.yearly_snapshot_retention_years => "keep yearly snapshots",
+        _ => return Ok(view),
+    };
+    let message = format!("the backup server runs an older version, which cannot {lack}");
+    Err(Failure::new(Exit::Conflict, message).help("upgrade it; nothing was changed"))
 }
 
 fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {
@@ -243,6 +250,7 @@ fn text(view: &ScheduleView) -> String {
             "keep monthly for",
             tier(view.monthly_snapshot_retention_months, "month"),
         ),
+        ("keep yearly for", tier(view.yearly_snapshot_retention_years, "year")),
         ("point-in-time window", tier(view.point_in_time_window_hours, "hour")),
         (
             "stops the balancer",

@@ -10,10 +10,12 @@ use crate::records::schedules::Schedule;
 use crate::records::timetable::{self, ReferenceTime, Timetable, TimetableFault};
 use crate::state::State;
 
-/// The longest retention of any tier: ten years, in days, weeks and months.
+/// The longest retention of the other tiers than the yearly one: ten years, in days, weeks and months.
 const DAYS_MAX: u32 = 3660;
 const WEEKS_MAX: u32 = 523;
 const MONTHS_MAX: u32 = 120;
+/// Some laws demand records for a lifetime.
+const YEARS_MAX: u32 = 100;
 /// The longest point-in-time window: a year, in hours.
 const WINDOW_MAX_H: u32 = 366 * 24;
 
@@ -70,6 +72,7 @@ fn check_retention(retention: &Retention) -> Result<(), Response> {
             retention.monthly_snapshot_retention_months,
             MONTHS_MAX,
         ),
+        ("yearly", "years", retention.yearly_snapshot_retention_years, YEARS_MAX),
         (
             "the point-in-time window",
             "hours",

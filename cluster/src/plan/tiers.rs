@@ -1,8 +1,8 @@
 //! Which tiers a snapshot gets when it completes, and so when it expires.
 //!
 //! Every snapshot is *base*. The first scheduled one of a UTC day is also *daily*, the first of a week (from Monday) *weekly*,
-//! the first of a month *monthly*. It expires when the last of its tiers ends, by the policy of that moment. So a change of the
-//! policy never deletes what exists.
+//! the first of a month *monthly*, the first of a year *yearly*. It expires when the last of its tiers ends, by the policy of that
+//! moment. So a change of the policy never deletes what exists.
 //!
 //! A snapshot that lacks collections has a long tier only until its period has a better one, which then takes that tier over.
 
@@ -17,7 +17,7 @@ use crate::records::retention::{DAY_MS, Retention, Tier};
 use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::state::State;
 
-const LONG: [Tier; 3] = [Tier::Daily, Tier::Weekly, Tier::Monthly];
+const LONG: [Tier; 4] = [Tier::Daily, Tier::Weekly, Tier::Monthly, Tier::Yearly];
 
 /// The tiers of a snapshot, and when the last of them ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,21 +77,24 @@ fn period(tier: Tier, ms: i64) -> Date {
         Tier::Base | Tier::Daily => date,
         Tier::Weekly => date.saturating_sub(Span::new().days(date.weekday().since(Weekday::Monday))),
         Tier::Monthly => date.first_of_month(),
+        Tier::Yearly => date.first_of_year(),
     }
 }
 
 fn end_ms(retention: &Retention, tier: Tier, completed_ms: i64) -> i64 {
+    let days_of_months = |months: u32| {
+        let today = date(completed_ms);
+        let later = Span::new()
+            .try_months(months)
+            .map_or(Date::MAX, |months| today.saturating_add(months));
+        i64::from(today.until(later).map_or(i32::MAX, |span| span.get_days()))
+    };
     let days = match tier {
         Tier::Base => i64::from(retention.snapshot_retention_days),
         Tier::Daily => i64::from(retention.daily_snapshot_retention_days),
         Tier::Weekly => i64::from(retention.weekly_snapshot_retention_weeks.saturating_mul(7)),
-        Tier::Monthly => {
-            let (today, months) = (date(completed_ms), retention.monthly_snapshot_retention_months);
-            let later = Span::new()
-                .try_months(months)
-                .map_or(Date::MAX, |months| today.saturating_add(months));
-            i64::from(today.until(later).map_or(i32::MAX, |span| span.get_days()))
-        }
+        Tier::Monthly => days_of_months(retention.monthly_snapshot_retention_months),
+        Tier::Yearly => days_of_months(retention.yearly_snapshot_retention_years.saturating_mul(12)),
     };
     completed_ms.saturating_add(days * DAY_MS)
 }
@@ -111,7 +114,8 @@ pub fn assign(retention: &Retention, own: &Candidate, others: &[Candidate]) -> R
     let gets = |tier: &Tier| {
         let own_period = period(*tier, own.completed_ms);
         let mut rivals = others.iter().filter(|other| {
-            (other.is_scheduled || other.tags.tiers.contains(tier))
+            // Someone who turns the yearly tier on in February must not wait for January.
+            (other.is_scheduled && *tier != Tier::Yearly || other.tags.tiers.contains(tier))
                 && other.completed_ms <= own.completed_ms
                 && period(*tier, other.completed_ms) == own_period
         });
@@ -228,6 +232,27 @@ mod tests {
         };
         let stamp = tags(&retention, &[], "2026-01-31T10:00:00Z");
         assert_eq!(stamp.end_ms, ms("2026-02-28T10:00:00Z"));
+    }
+
+    #[test]
+    fn a_year_has_one_snapshot_from_the_day_on_which_the_tier_is_turned_on() {
+        let retention = Retention {
+            yearly_snapshot_retention_years: 7,
+            ..Retention::default()
+        };
+        let mut taken = vec![scheduled("2028-01-01T00:05:00Z")];
+        for (completed, end) in [
+            ("2028-02-29T00:05:00Z", Some("2035-02-28T00:05:00Z")),
+            ("2028-12-31T23:55:00Z", None),
+            ("2029-01-01T00:05:00Z", Some("2036-01-01T00:05:00Z")),
+            ("2029-01-01T06:05:00Z", None),
+        ] {
+            let mut own = scheduled(completed);
+            own.tags = assign(&retention, &own, &taken);
+            let kept_until = own.tags.tiers.contains(&Tier::Yearly).then_some(own.tags.end_ms);
+            assert_eq!(kept_until, end.map(ms), "{completed}");
+            taken.push(own);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! | 1 | 0.1.0 | |
 //! | 2 | 0.2.0 | format 2 of the control state: new fields and commands |
 //! | 3 | 0.3.0 | damage by range of documents, restores that skip it, the state `store_unreachable`, the trash |
-//! | 4 | 0.4.0 | the id of each source, a restored sharded cluster in the same deployment, markers in the stores, the coverage of snapshots, trash entries of filters, checks of copies, search indexes |
+//! | 4 | 0.4.0 | the id of each source, a restored sharded cluster in the same deployment, markers in the stores, the coverage of snapshots, trash entries of filters, checks of copies, search indexes, yearly snapshots |
 //!
 //! While daemons are upgraded one after the other, a daemon of any of these versions may lead the cluster or take over
 //! a replica set at any moment. So no daemon writes anything new before the leader has raised the cluster's level,

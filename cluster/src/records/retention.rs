@@ -18,6 +18,13 @@ pub struct Retention {
     pub monthly_snapshot_retention_months: u32,
     /// How far back every instant can be restored, in hours.
     pub point_in_time_window_hours: u32,
+    /// The first of a year, in years.
+    #[serde(default, skip_serializing_if = "is_off")]
+    pub yearly_snapshot_retention_years: u32,
+}
+
+fn is_off(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Default for Retention {
@@ -28,6 +35,7 @@ impl Default for Retention {
             weekly_snapshot_retention_weeks: 4,
             monthly_snapshot_retention_months: 13,
             point_in_time_window_hours: 24,
+            yearly_snapshot_retention_years: 0,
         }
     }
 }
@@ -43,4 +51,6 @@ pub enum Tier {
     Weekly,
     /// The first of a month.
     Monthly,
+    /// The first of a year.
+    Yearly,
 }

@@ -182,6 +182,7 @@ impl History {
                 daily_snapshot_retention_days: daily,
                 weekly_snapshot_retention_weeks: weekly,
                 monthly_snapshot_retention_months: monthly,
+                yearly_snapshot_retention_years: 0,
                 point_in_time_window_hours: window,
             },
             now_ms: ms(self.now),

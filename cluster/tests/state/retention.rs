@@ -102,6 +102,7 @@ fn four_years_of_snapshots_leave_what_the_policy_says() {
                 daily_snapshot_retention_days: daily,
                 weekly_snapshot_retention_weeks: weekly,
                 monthly_snapshot_retention_months: monthly,
+                yearly_snapshot_retention_years: 0,
                 point_in_time_window_hours: 24,
             }),
         );
@@ -139,6 +140,24 @@ fn the_first_of_a_period_is_promoted_and_one_on_demand_never_is() {
     assert_eq!(tiers("second"), BTreeSet::from([Tier::Base]));
     assert_eq!(expires("second"), i64::from(NEW_YEAR_S + 120 + 2 * DAY_S));
     assert!(expires("first") > i64::from(NEW_YEAR_S + 390 * DAY_S));
+}
+
+#[test]
+fn yearly_snapshots_outlive_the_monthly_ones() {
+    let mut state = routine();
+    let policy = |years| {
+        set_schedule(Retention {
+            yearly_snapshot_retention_years: years,
+            ..Retention::default()
+        })
+    };
+    assert!(apply(&mut state, &policy(101)).refusal().is_some());
+    done(&mut state, &policy(3));
+    let days = (0..6 * 365).step_by(5);
+    days.for_each(|day| take_and_expire(&mut state, NEW_YEAR_S + day * DAY_S));
+    let ages = ages_h(&state, NEW_YEAR_S + 6 * 365 * DAY_S);
+    let old = ages.iter().map(|hours| hours / 24).filter(|days| *days > 400);
+    assert_eq!(Vec::from_iter(old.map(|days| (days + 10) / 365)), [2, 3], "{ages:?}");
 }
 
 #[test]
@@ -213,6 +232,7 @@ fn what_a_copy_lacks_stays_until_it_is_copied_or_three_days_old() {
         daily_snapshot_retention_days: 0,
         weekly_snapshot_retention_weeks: 0,
         monthly_snapshot_retention_months: 0,
+        yearly_snapshot_retention_years: 0,
         point_in_time_window_hours: 0,
     };
     done(&mut state, &set_schedule(nothing));

@@ -70,6 +70,7 @@ impl Schedules {
             daily_snapshot_retention_days: retention.daily_snapshot_retention_days,
             weekly_snapshot_retention_weeks: retention.weekly_snapshot_retention_weeks,
             monthly_snapshot_retention_months: retention.monthly_snapshot_retention_months,
+            yearly_snapshot_retention_years: retention.yearly_snapshot_retention_years,
             point_in_time_window_hours: retention.point_in_time_window_hours,
             stop_balancer: deployment.balancer.stop,
             next: timetable
@@ -238,6 +239,9 @@ fn change_command(
             monthly_snapshot_retention_months: change
                 .monthly_snapshot_retention_months
                 .unwrap_or(was.monthly_snapshot_retention_months),
+            yearly_snapshot_retention_years: change
+                .yearly_snapshot_retention_years
+                .unwrap_or(was.yearly_snapshot_retention_years),
             point_in_time_window_hours: change
                 .point_in_time_window_hours
                 .unwrap_or(was.point_in_time_window_hours),
@@ -281,6 +285,7 @@ pub(crate) fn tier_text(tier: &Tier) -> String {
         Tier::Daily => "daily",
         Tier::Weekly => "weekly",
         Tier::Monthly => "monthly",
+        Tier::Yearly => "yearly",
     }
     .to_owned()
 }

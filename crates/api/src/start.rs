@@ -277,6 +277,7 @@ fn copy_target(copy: &CopySettings) -> CopyTarget {
             daily_snapshot_retention_days: given.daily.unwrap_or(usual.daily_snapshot_retention_days),
             weekly_snapshot_retention_weeks: given.weekly.unwrap_or(usual.weekly_snapshot_retention_weeks),
             monthly_snapshot_retention_months: given.monthly.unwrap_or(usual.monthly_snapshot_retention_months),
+            yearly_snapshot_retention_years: given.yearly.unwrap_or(usual.yearly_snapshot_retention_years),
             point_in_time_window_hours: given.window.unwrap_or(usual.point_in_time_window_hours),
         },
         interval: Duration::from_secs(copy.interval_seconds),

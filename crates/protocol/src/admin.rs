@@ -362,7 +362,7 @@ pub struct SnapshotView {
     pub collections: u64,
     /// Why it was taken: `schedule`, `demand`, `sync` (after an initial sync) or `repair` (of a difference from the source).
     pub reason: String,
-    /// The retention tiers that keep it: `base`, `daily`, `weekly`, `monthly`. Empty until it is complete.
+    /// The retention tiers that keep it: `base`, `daily`, `weekly`, `monthly`, `yearly`. Empty until it is complete.
     #[serde(default)]
     pub tiers: Vec<String>,
     /// When it expires, as RFC 3339; `null` if it never expires or is not complete.

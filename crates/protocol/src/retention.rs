@@ -25,6 +25,9 @@ pub struct ScheduleView {
     pub weekly_snapshot_retention_weeks: u32,
     /// Months that the first snapshot of each month is kept; 0 for no monthly snapshots.
     pub monthly_snapshot_retention_months: u32,
+    /// Years that the first snapshot of each year is kept; 0 for no yearly snapshots.
+    #[serde(default)]
+    pub yearly_snapshot_retention_years: u32,
     /// Hours back from now in which every point in time can be restored.
     pub point_in_time_window_hours: u32,
     /// Whether the balancer of a sharded cluster is stopped while a snapshot is taken.
@@ -65,6 +68,9 @@ pub struct ScheduleChange {
     /// Months that the first snapshot of each month is kept; 0 for no monthly snapshots.
     #[serde(default)]
     pub monthly_snapshot_retention_months: Option<u32>,
+    /// Years that the first snapshot of each year is kept; 0 for no yearly snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub yearly_snapshot_retention_years: Option<u32>,
     /// Hours back from now in which every point in time can be restored.
     #[serde(default)]
     pub point_in_time_window_hours: Option<u32>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_config::quantity::{days, hours, months, weeks};
+use headwater_config::quantity::{days, hours, months, weeks, years};
 use headwater_config::settings::on_or_off;
 use headwater_config::yaml::{self, Scalar};
 use headwater_model::pattern::Pattern;
@@ -86,6 +86,7 @@ struct Retention {
     daily: Scalar,
     weekly: Scalar,
     monthly: Scalar,
+    yearly: Scalar,
     window: Scalar,
 }
 
@@ -160,6 +161,7 @@ impl Deployment {
             daily_snapshot_retention_days: retention.daily.get("daily", days)?,
             weekly_snapshot_retention_weeks: retention.weekly.get("weekly", weeks)?,
             monthly_snapshot_retention_months: retention.monthly.get("monthly", months)?,
+            yearly_snapshot_retention_years: retention.yearly.get("yearly", years)?,
             point_in_time_window_hours: retention.window.get("window", hours)?,
             stop_balancer: schedule.stop_balancer.get("stopBalancer", on_or_off)?,
         };

@@ -181,6 +181,7 @@ fn notes(current: &Current, new_source: bool) -> Vec<String> {
             view.daily_snapshot_retention_days,
             view.weekly_snapshot_retention_weeks,
             view.monthly_snapshot_retention_months,
+            view.yearly_snapshot_retention_years,
         ]
     };
     let is_shorter = std::iter::zip(tiers(&current.schedule), tiers(&current.preview)).any(|(old, new)| new < old);
@@ -204,13 +205,14 @@ fn complete(view: &ScheduleView) -> ScheduleChange {
         daily_snapshot_retention_days: Some(view.daily_snapshot_retention_days),
         weekly_snapshot_retention_weeks: Some(view.weekly_snapshot_retention_weeks),
         monthly_snapshot_retention_months: Some(view.monthly_snapshot_retention_months),
+        yearly_snapshot_retention_years: Some(view.yearly_snapshot_retention_years),
         point_in_time_window_hours: Some(view.point_in_time_window_hours),
         stop_balancer: Some(view.stop_balancer),
     }
 }
 
 /// Every setting as the file would spell it.
-fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> [(&'static str, Option<String>); 11] {
+fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> [(&'static str, Option<String>); 12] {
     let period = |count: Option<u32>, unit: &str| count.map(|count| format!("{count}{unit}"));
     let interval = of.interval_seconds.map(|s| duration_text(s.saturating_mul(1000)));
     [
@@ -224,6 +226,7 @@ fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> 
         ("retention.daily", period(of.daily_snapshot_retention_days, "d")),
         ("retention.weekly", period(of.weekly_snapshot_retention_weeks, "w")),
         ("retention.monthly", period(of.monthly_snapshot_retention_months, "mo")),
+        ("retention.yearly", period(of.yearly_snapshot_retention_years, "y")),
         ("retention.window", period(of.point_in_time_window_hours, "h")),
     ]
 }

@@ -1,3 +1,4 @@
+use headwater_protocol::retention::ScheduleView;
 use serde_json::json;
 
 use super::plan::Action;

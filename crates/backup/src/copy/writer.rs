@@ -261,7 +261,12 @@ impl Writer {
             let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
             return Err(StoreError::refused(directory.as_str(), detail));
         }
-        contents.follow(first, directory, self.target.retention, ctx.now_ms());
+        let mut retention = self.target.retention;
+        // An older leader could not read a catalog with this tier.
+        if ctx.control.state().level < headwater_cluster::Level::FOURTH {
+            retention.yearly_snapshot_retention_years = 0;
+        }
+        contents.follow(first, directory, retention, ctx.now_ms());
         let Some(key) = contents
             .state
             .deployments

@@ -27,8 +27,13 @@ pub struct SharedSettings {
 
 fn described(copy: &CopyTarget) -> String {
     let retention = &copy.retention;
+    // Daemons of different releases compare this text.
+    let yearly = match retention.yearly_snapshot_retention_years {
+        0 => String::new(),
+        years => format!(", yearly {years}"),
+    };
     format!(
-        "{} in {} every {} s (base {}d, daily {}d, weekly {}w, monthly {}, window {}h)",
+        "{} in {} every {} s (base {}d, daily {}d, weekly {}w, monthly {}{yearly}, window {}h)",
         copy.name,
         copy.uri,
         copy.interval.as_secs(),

@@ -40,7 +40,7 @@ async fn a_file_is_applied_repeatably_and_deletes_nothing() -> Result<()> {
     let both = |retention: &str| {
         format!("{second}, default: {{uriFile: uri, filter: {{exclude: [a.b]}}, retention: {{{retention}}}}}")
     };
-    let shorter = both("base: 0, daily: 0, weekly: 0, monthly: 0");
+    let shorter = both("base: 0, daily: 0, weekly: 0, monthly: 0, yearly: 7y");
     let of_both = |report: &Value, field: &str| json!([0, 1].map(|n| &report["deployments"][n][field]));
     apply(&headwater, &both("window: 1h"), &[], 5).await?;
     for (flags, actions) in [
@@ -54,6 +54,11 @@ async fn a_file_is_applied_repeatably_and_deletes_nothing() -> Result<()> {
     ensure!(apply(&headwater, second, &[], 0).await?["not_in_file"] == json!(["default"]));
     let after = headwater.json(&["schedule", "show", "default"]).await?;
     ensure!(after["snapshot_retention_days"] == 0 && after["point_in_time_window_hours"] == 24);
+    ensure!(after["yearly_snapshot_retention_years"] == 7);
+    let longer = headwater
+        .json(&["schedule", "set", "second", "--yearly", "10y"])
+        .await?;
+    ensure!(longer["yearly_snapshot_retention_years"] == 10);
     for (n, old) in before["snapshots"]
         .as_array()
         .context("no snapshots")?
