@@ -154,6 +154,22 @@ pub fn agent_id(path: &Path) -> Outcome<String> {
     }
 }
 
+/// The id of an agent that names no file for it. The directory of a mounted secret is read-only.
+pub fn agent_id_beside(key_file: &Path) -> Outcome<String> {
+    let file = key_file.with_file_name("agent.id");
+    agent_id(&file).or_else(|failure| {
+        if file.exists() {
+            return Err(failure);
+        }
+        tracing::warn!(
+            "{}; this agent gets a new id at each start, which delays its work by some seconds: name a writable file \
+             with --id-file",
+            failure.message
+        );
+        Ok(random_hex(8))
+    })
+}
+
 fn keep(path: &Path, text: String) -> Outcome<String> {
     write_private(path, &format!("{text}\n"))?;
     Ok(text)
@@ -280,5 +296,14 @@ mod tests {
             std::fs::write(&path, wrong).unwrap();
             assert_eq!(read(&path).unwrap_err().exit, Exit::Auth);
         }
+    }
+
+    #[test]
+    fn an_agent_keeps_its_id_if_it_can_and_runs_if_it_cannot() {
+        let dir = tempfile::tempdir().unwrap();
+        let id = |key: &str| agent_id_beside(&dir.path().join(key)).unwrap();
+        assert_eq!(id("agent.key"), id("agent.key"));
+        // Even root cannot write there.
+        assert_ne!(id("absent/agent.key"), id("absent/agent.key"));
     }
 }

@@ -13,7 +13,7 @@ use headwater_client::transport::HttpTransport;
 use headwater_cluster::Identity;
 use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
-use headwater_host::real::{SledKv, TlsAcceptor, disk_space, raise_open_files, warn_of_open};
+use headwater_host::real::{Authorities, SledKv, TlsAcceptor, disk_space, raise_open_files, warn_of_open};
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::{KeyRole, StoreUri};
 use headwater_protocol::internal::ClusterKey;
@@ -54,13 +54,15 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     let host = Host::real()?;
     let opened = open_stores(settings, &host).await.context("cannot open the store")?;
     let key = ClusterKey::new(cluster_key);
-    let tls = tls(settings)?;
-    let calls = tls.as_ref().map(|(_, ca)| ca.as_deref());
+    let tls = tls(settings, &host)?;
+    let calls = tls.as_ref().map(|(_, authorities)| authorities);
     let transport = HttpTransport::new(host.clone(), key.clone(), calls).context("the HTTP client cannot start")?;
     let disk = open_disk(&host, &settings.dir)
         .await
         .context("cannot open the control state")?;
-    let channels = headwater_notify::channels(&settings.channels, calls.flatten(), &host_name(), &host)?;
+    let trusted = calls.cloned().map_or_else(|| ca_certificates::watch(None, &host), Ok);
+    let trusted = trusted.map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
     let machine = ThisMachine {
         settings: settings.clone(),
         host: host.clone(),
@@ -145,10 +147,10 @@ pub fn directories(settings: &Settings) -> Measure {
 }
 
 /// The TLS acceptor of a node, and the CA certificates with which it verifies other nodes.
-fn tls(settings: &Settings) -> anyhow::Result<Option<(TlsAcceptor, Option<Vec<u8>>)>> {
+fn tls(settings: &Settings, host: &Host) -> anyhow::Result<Option<(TlsAcceptor, Authorities)>> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let acceptor = TlsAcceptor::open(&tls.cert, &tls.key).context("TLS cannot be set up")?;
-    let ca = ca_certificates::read(tls.ca.as_deref()).map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let ca = ca_certificates::watch(tls.ca.as_deref(), host).map_err(|failure| anyhow::anyhow!(failure.message))?;
     Ok(Some((acceptor, ca)))
 }
 

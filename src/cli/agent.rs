@@ -9,6 +9,8 @@ use headwater_client::ca_certificates;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_config::{agent_read_rate, keys as settings_keys};
+use headwater_host::Host;
+use headwater_host::real::Watched;
 use tokio::sync::watch;
 
 use crate::cli::global::Global;
@@ -66,13 +68,18 @@ impl Agent {
         let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;
         let services = local::checked_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
-        let id_file = self.id_file.unwrap_or_else(|| key_file.with_file_name("agent.id"));
-        let (key, ca_pem) = (
-            keys::read(&key_file)?,
-            ca_certificates::read(global.ca_file.as_deref())?,
-        );
-        let mut settings = AgentSettings::new(services, key, keys::agent_id(&id_file)?);
-        settings.ca_pem = ca_pem;
+        let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        let file = key_file.clone();
+        let key = Watched::open(vec![key_file.clone()], host.blocking.clone(), move || {
+            keys::read(&file).map(Into::into)
+        })?;
+        let authorities = ca_certificates::watch(global.ca_file.as_deref(), &host)?;
+        let id = match self.id_file {
+            Some(file) => keys::agent_id(&file)?,
+            None => keys::agent_id_beside(&key_file)?,
+        };
+        let mut settings = AgentSettings::new(services, "", id);
+        (settings.key, settings.authorities) = (key, authorities);
         settings.read_rate = read_rate;
         settings.scans_at_once = self.scans;
         let (stop, stopped) = watch::channel(false);

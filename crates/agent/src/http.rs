@@ -4,44 +4,46 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_host::real::Watched;
 use headwater_model::limits;
 
 use crate::service_client::{Call, HttpTransport, InvalidService};
 use crate::settings::AgentSettings;
 
 /// An HTTP client with its pool of connections.
-pub struct Http(reqwest::Client);
+pub struct Http(Watched<reqwest::Client>);
 
 impl Http {
     /// A client with the time limits of the settings.
     pub fn new(settings: &AgentSettings) -> Result<Http, InvalidService> {
         headwater_host::real::use_ring();
-        let unusable = |e: reqwest::Error| InvalidService::Client(describe(e));
-        let builder = reqwest::Client::builder();
         let secured = settings.service.iter().any(|url| url.starts_with("https://"));
-        let builder = match (secured, &settings.ca_pem) {
-            // Plain HTTP must work on a machine without any CA certificates.
-            (false, _) => builder.tls_certs_only([]),
-            (true, None) => builder,
-            (true, Some(pem)) => builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(pem).map_err(unusable)?),
-        };
-        let client = builder
-            // Key and data must go only to the configured addresses, not to a proxy.
-            .no_proxy()
-            .pool_max_idle_per_host(limits::SERVICE_CALLS_AT_ONCE)
-            .connect_timeout(Duration::from_secs(5))
-            .timeout(settings.request_timeout)
-            .redirect(reqwest::redirect::Policy::none())
-            .build()
-            .map_err(unusable)?;
-        Ok(Http(client))
+        let timeout = settings.request_timeout;
+        let client = settings.authorities.map(move |pem| {
+            let builder = reqwest::Client::builder();
+            let builder = match (secured, pem) {
+                // Plain HTTP must work on a machine without any CA certificates.
+                (false, _) => builder.tls_certs_only([]),
+                (true, None) => builder,
+                (true, Some(pem)) => builder.tls_certs_only(reqwest::Certificate::from_pem_bundle(pem)?),
+            };
+            builder
+                // Key and data must go only to the configured addresses, not to a proxy.
+                .no_proxy()
+                .pool_max_idle_per_host(limits::SERVICE_CALLS_AT_ONCE)
+                .connect_timeout(Duration::from_secs(5))
+                .timeout(timeout)
+                .redirect(reqwest::redirect::Policy::none())
+                .build()
+        });
+        client.map(Http).map_err(|e| InvalidService::Client(describe(e)))
     }
 }
 
 #[async_trait]
 impl HttpTransport for Http {
     async fn post(&self, call: Call) -> Result<(u16, Bytes), String> {
-        let sent = self.0.post(&call.url).bearer_auth(&call.key);
+        let sent = self.0.recent().post(&call.url).bearer_auth(&call.key);
         let response = sent
             .header("content-type", call.content)
             .body(call.body)

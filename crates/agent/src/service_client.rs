@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use headwater_host::real::Watched;
 use headwater_host::{Backoff, Host};
 use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::agent::{
@@ -49,7 +50,7 @@ pub struct Service {
     transport: Arc<dyn HttpTransport>,
     urls: Arc<[String]>,
     at: Arc<AtomicUsize>,
-    key: Arc<str>,
+    key: Watched<Arc<str>>,
     host: Host,
     /// The permits of each [`Queue`].
     permits: Arc<[Semaphore; 5]>,
@@ -171,7 +172,7 @@ impl Service {
             transport: door,
             urls,
             at: Arc::default(),
-            key: settings.key.as_str().into(),
+            key: settings.key.clone(),
             host,
             permits: Arc::new(std::array::from_fn(|_| Semaphore::new(limits::SERVICE_CALLS_AT_ONCE))),
             streams: Arc::default(),
@@ -254,7 +255,7 @@ impl Service {
             let patience = patience(body.len(), backoff.failures());
             let call = Call {
                 url: format!("{url}{path}"),
-                key: self.key.clone(),
+                key: Arc::clone(&self.key.recent()),
                 content,
                 body,
             };

@@ -1,8 +1,10 @@
 //! The settings of an agent.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_host::real::{Authorities, Watched};
 use headwater_model::limits::{self, MIB};
 
 /// How many scans run at once in each replica set, unless the operator says otherwise. Three keep the network busy, and a
@@ -16,10 +18,10 @@ pub const SCANS_AT_ONCE_MAX: usize = 32;
 pub struct AgentSettings {
     /// Base URLs of the service's nodes, as `http://host:port` or `https://…`; tried in turn.
     pub service: Vec<String>,
-    /// CA certificates (PEM) that a service with `https` is checked against; `None` for those of the system.
-    pub ca_pem: Option<Vec<u8>>,
+    /// The authorities that a service with `https` is checked against.
+    pub authorities: Authorities,
     /// The agent key. Never logged.
-    pub key: String,
+    pub key: Watched<Arc<str>>,
     /// The agent's own id, created at its first start and kept.
     pub agent_id: String,
     /// The machine it runs on; only shown to people.
@@ -58,8 +60,8 @@ impl AgentSettings {
     pub fn new(service: Vec<String>, key: impl Into<String>, agent_id: impl Into<String>) -> Self {
         AgentSettings {
             service,
-            ca_pem: None,
-            key: key.into(),
+            authorities: Watched::fixed(None),
+            key: Watched::fixed(key.into().into()),
             agent_id: agent_id.into(),
             host_name: String::new(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use headwater_host::real::read_pem;
+use headwater_host::Host;
+use headwater_host::real::{Authorities, read_pem};
 use reqwest::{Certificate, ClientBuilder};
 
 use crate::exit::Exit;
@@ -10,10 +11,18 @@ use crate::failure::{Failure, Outcome, file_fault};
 
 /// The PEM text of a CA file; `None` stands for the system's authorities.
 pub fn read(ca_file: Option<&Path>) -> Outcome<Option<Vec<u8>>> {
-    let Some(path) = ca_file else { return Ok(None) };
+    ca_file.map(read_file).transpose()
+}
+
+/// The same for a process that outlives the renewal of its authorities.
+pub fn watch(ca_file: Option<&Path>, host: &Host) -> Outcome<Authorities> {
+    Authorities::watch(ca_file, host.blocking.clone(), read_file)
+}
+
+fn read_file(path: &Path) -> Outcome<Vec<u8>> {
     let pem = read_pem(path).map_err(|e| file_fault("read", path, &e))?;
     match Certificate::from_pem_bundle(&pem) {
-        Ok(found) if !found.is_empty() => Ok(Some(pem)),
+        Ok(found) if !found.is_empty() => Ok(pem),
         _ => {
             let message = format!("{} contains no PEM certificates", path.display());
             Err(Failure::new(Exit::Usage, message))

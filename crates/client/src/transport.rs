@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{AbortHandle, BoxFuture};
 use headwater_cluster::{Addresses, Network};
+use headwater_host::real::{Authorities, Watched};
 use headwater_host::{Host, Transport, TransportError};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 use parking_lot::Mutex;
@@ -26,7 +27,7 @@ const KEY_REFUSED: &str = "rejects this node's cluster key: start all daemons wi
 pub struct HttpTransport(Arc<Inner>);
 
 struct Inner {
-    http: reqwest::Client,
+    http: Watched<reqwest::Client>,
     scheme: &'static str,
     host: Host,
     key: ClusterKey,
@@ -40,17 +41,19 @@ struct Inner {
 impl HttpTransport {
     /// Creates a client that knows no addresses yet.
     ///
-    /// With `tls` it calls every node by `https`, and trusts these CA certificates, PEM, or those of the system.
-    pub fn new(host: Host, key: ClusterKey, tls: Option<Option<&[u8]>>) -> reqwest::Result<Self> {
+    /// With `tls` it calls every node by `https`, and trusts these authorities.
+    pub fn new(host: Host, key: ClusterKey, tls: Option<&Authorities>) -> reqwest::Result<Self> {
         headwater_host::real::use_ring();
-        let builder = ca_certificates::with_ca(reqwest::Client::builder(), tls.is_some(), tls.flatten())?;
-        let http = builder
-            .connect_timeout(CONNECT_DEADLINE)
-            .timeout(CALL_DEADLINE)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .tcp_nodelay(true)
-            .build()?;
+        let secured = tls.is_some();
+        let http = tls.unwrap_or(&Watched::fixed(None)).map(move |pem| {
+            ca_certificates::with_ca(reqwest::Client::builder(), secured, pem.as_deref())?
+                .connect_timeout(CONNECT_DEADLINE)
+                .timeout(CALL_DEADLINE)
+                .no_proxy()
+                .redirect(reqwest::redirect::Policy::none())
+                .tcp_nodelay(true)
+                .build()
+        })?;
         Ok(HttpTransport(Arc::new(Inner {
             http,
             scheme: if tls.is_some() { "https" } else { "http" },
@@ -80,7 +83,11 @@ impl Inner {
         let mut nonce = [0; 16];
         self.host.entropy.fill(&mut nonce);
         let envelope = Envelope::new(self.home.get(), peer, kind, nonce);
-        let mut request = self.http.post(format!("{}://{address}{}", self.scheme, internal::PATH));
+        // A heartbeat must not wait for a disk.
+        let mut request = self
+            .http
+            .recent()
+            .post(format!("{}://{address}{}", self.scheme, internal::PATH));
         for (name, said) in self.key.headers(&envelope, &body) {
             request = request.header(name, said);
         }

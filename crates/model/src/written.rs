@@ -94,6 +94,12 @@ fn bare(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
 }
 
+/// The secret in a file or variable that contains nothing else: its first line that is not empty, unchanged, since blanks,
+/// quotes and a # may be part of a password.
+pub fn secret(text: &str) -> Option<&str> {
+    text.lines().find(|line| !line.trim().is_empty())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

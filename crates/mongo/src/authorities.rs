@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::Mutex;
 
 use pem::Pem;
 
@@ -19,22 +19,21 @@ pub fn file() -> Option<PathBuf> {
 
 /// Combines the certificates of several files in an unnamed temporary file, which disappears with the process.
 fn gathered() -> Option<PathBuf> {
-    static GATHERED: OnceLock<Option<std::fs::File>> = OnceLock::new();
-    let file = GATHERED.get_or_init(|| {
-        let found = rustls_native_certs::load_native_certs();
+    // Earlier files stay open, since a client that is being created may be about to read one.
+    static GATHERED: Mutex<Vec<(String, std::fs::File)>> = Mutex::new(Vec::new());
+    let found = rustls_native_certs::load_native_certs();
+    let pems = found.certs.iter().map(|cert| Pem::new("CERTIFICATE", cert.as_ref()));
+    let text = pem::encode_many(&Vec::from_iter(pems));
+    let mut gathered = GATHERED.lock().ok()?;
+    if !text.is_empty() && gathered.last().is_none_or(|(known, _)| *known != text) {
         for error in found.errors {
             tracing::warn!(%error, "a certificate of SSL_CERT_DIR or SSL_CERT_FILE cannot be read and is ignored");
         }
-        let pems: Vec<Pem> = found
-            .certs
-            .iter()
-            .map(|cert| Pem::new("CERTIFICATE", cert.as_ref()))
-            .collect();
-        let mut file = tempfile::tempfile().ok().filter(|_| !pems.is_empty())?;
-        file.write_all(pem::encode_many(&pems).as_bytes()).ok()?;
-        Some(file)
-    });
-    let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_ref()?.as_raw_fd()));
+        let mut file = tempfile::tempfile().ok()?;
+        file.write_all(text.as_bytes()).ok()?;
+        gathered.push((text, file));
+    }
+    let path = PathBuf::from(format!("/proc/self/fd/{}", gathered.last()?.1.as_raw_fd()));
     // Only Linux has such paths.
     path.exists().then_some(path)
 }

@@ -19,6 +19,8 @@ pub mod route;
 pub mod shard_identity;
 mod topology;
 
+use std::path::PathBuf;
+
 use mongodb::Client;
 use mongodb::options::{ClientOptions, Tls};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -36,6 +38,7 @@ pub struct ConnectionString {
     reading: Reading,
     srv: bool,
     hosts: Vec<String>,
+    files: Vec<PathBuf>,
     database: Option<String>,
     /// Whether a login uses it to find its user.
     database_is_of_login: bool,
@@ -64,6 +67,11 @@ impl ConnectionString {
         }
         Ok(ConnectionString {
             text,
+            files: ["tlscafile", "tlscertificatekeyfile"]
+                .iter()
+                .filter_map(|name| options.values.get(*name))
+                .map(PathBuf::from)
+                .collect(),
             remarks: options.remarks,
             reading: options.reading,
             srv: pieces.srv,
@@ -91,6 +99,11 @@ impl ConnectionString {
     /// Its hosts in lower case, with ports where they are written; for `mongodb+srv` the name of the DNS record.
     pub fn hosts(&self) -> &[String] {
         &self.hosts
+    }
+
+    /// The files with certificates that it names.
+    pub fn files(&self) -> &[PathBuf] {
+        &self.files
     }
 
     /// The database in the path, if no login needs it.

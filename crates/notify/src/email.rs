@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use headwater_backup::base::channels::{Channel, NotifyError, TEST};
 use headwater_config::channels::{self, Encryption, Smtp};
 use headwater_host::WallClock;
+use headwater_host::real::{Authorities, Watched};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use lettre::address::{Address, Envelope};
 use lettre::message::header::{HeaderName, HeaderValue};
@@ -29,7 +30,7 @@ const SUBJECT_MOST: usize = 150;
 
 /// The channel for one e-mail address.
 pub struct Email {
-    server: AsyncSmtpTransport<Tokio1Executor>,
+    server: Watched<AsyncSmtpTransport<Tokio1Executor>>,
     from: Mailbox,
     /// All addresses, for the header.
     to: Vec<Mailbox>,
@@ -39,10 +40,10 @@ pub struct Email {
 
 impl Email {
     /// Creates the channels; none connects yet. With TLS, the mail server needs a certificate of an authority that the
-    /// system trusts, or of one in `ca_pem`.
+    /// system trusts, or of one of `authorities`.
     pub fn each(
         settings: &channels::Email,
-        ca_pem: Option<&[u8]>,
+        authorities: &Authorities,
         own_name: &str,
         clock: &Arc<dyn WallClock>,
     ) -> anyhow::Result<Vec<Self>> {
@@ -54,7 +55,9 @@ impl Email {
         };
         let to = settings.to.iter().map(|address| mailbox("alerts.email", None, address));
         let to: Vec<Mailbox> = to.collect::<Result<_, _>>()?;
-        let server = server(&settings.smtp, ca_pem, own_name).context("alerts.smtp cannot be used")?;
+        let (smtp, own_name) = (settings.smtp.clone(), own_name.to_owned());
+        let server = authorities.map(move |pem| server(&smtp, pem.as_deref(), &own_name));
+        let server = server.context("alerts.smtp cannot be used")?;
         let from = mailbox("alerts.emailFrom", Some("Headwater"), &settings.from)?;
         let one = |recipient: &Mailbox| Email {
             server: server.clone(),
@@ -85,6 +88,7 @@ impl Channel for Email {
             let (mail, envelope) = mail
                 .and_then(|mail| Ok((mail.formatted(), envelope?)))
                 .map_err(|error| format!("the mail cannot be written: {error}"))?;
+            let server = server.current().await;
             // The library limits each step only, so a slow server could take several times as long.
             match tokio::time::timeout(DEADLINE, server.send_raw(&envelope, &mail)).await {
                 Ok(Ok(_)) => Ok(()),

@@ -9,6 +9,7 @@ use headwater_backup::base::channels::NotifyError;
 use headwater_client::ca_certificates;
 use headwater_client::failure::innermost;
 use headwater_config::channels::Secret;
+use headwater_host::real::{Authorities, Watched};
 use reqwest::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Proxy, StatusCode};
 use serde::Serialize;
@@ -22,7 +23,7 @@ const ANSWER_MOST: usize = 2 << 10;
 
 /// Where a channel sends its messages.
 pub struct Endpoint {
-    http: reqwest::Client,
+    http: Watched<reqwest::Client>,
     url: Secret,
     header: Option<(HeaderName, HeaderValue)>,
     has_proxy: bool,
@@ -50,27 +51,27 @@ impl Answer {
 impl Endpoint {
     /// Creates an endpoint; it does not connect yet. `setting` names the address in errors.
     ///
-    /// With `https` the service needs a certificate of an authority that the system trusts, or of one in `ca_pem`; so does
+    /// With `https` the service needs a certificate of an authority that the system trusts, or of one of `authorities`; so does
     /// the proxy. Without `proxy` the service is called directly: a proxy of the environment, `http_proxy`, was not meant to
     /// get these credentials.
-    pub fn new(setting: &str, url: &Secret, proxy: Option<&Secret>, ca_pem: Option<&[u8]>) -> anyhow::Result<Self> {
+    pub fn new(setting: &str, url: &Secret, proxy: Option<&Secret>, authorities: &Authorities) -> anyhow::Result<Self> {
         headwater_host::real::use_ring();
         let secured = ca_certificates::is_secured(url.reveal())
             || proxy.is_some_and(|proxy| ca_certificates::is_secured(proxy.reveal()));
-        let builder = reqwest::Client::builder().no_proxy();
-        let builder = match proxy {
-            None => builder,
-            // The library's error may repeat the address, so it is dropped.
-            Some(proxy) => match Proxy::all(proxy.reveal()) {
-                Ok(proxy) => builder.proxy(proxy),
-                Err(_) => bail!("alerts.webhookProxy is not a valid address; write http://HOST:PORT"),
-            },
+        // The library's error may repeat the address, so it is dropped.
+        let Ok(through) = proxy.map(|proxy| Proxy::all(proxy.reveal())).transpose() else {
+            bail!("alerts.webhookProxy is not a valid address; write http://HOST:PORT");
         };
-        let http = ca_certificates::with_extra_ca(builder, secured, ca_pem)?
-            .timeout(DEADLINE)
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("headwater/", env!("CARGO_PKG_VERSION")))
-            .build()
+        let http = authorities
+            .map(move |pem| {
+                let builder = reqwest::Client::builder().no_proxy();
+                let builder = through.iter().cloned().fold(builder, reqwest::ClientBuilder::proxy);
+                ca_certificates::with_extra_ca(builder, secured, pem.as_deref())?
+                    .timeout(DEADLINE)
+                    .redirect(reqwest::redirect::Policy::none())
+                    .user_agent(concat!("headwater/", env!("CARGO_PKG_VERSION")))
+                    .build()
+            })
             .with_context(|| {
                 format!("the HTTP client of {setting} cannot start: does this machine have CA certificates?")
             })?;
@@ -103,15 +104,17 @@ impl Endpoint {
         why: fn(&Answer) -> String,
     ) -> impl Future<Output = Result<(), NotifyError>> + Send + use<T> {
         let json = serde_json::to_vec(message);
-        let mut request = self
-            .http
-            .post(self.url.reveal())
-            .header(CONTENT_TYPE, "application/json");
-        if let Some((name, value)) = &self.header {
-            request = request.header(name, value);
-        }
+        let (http, url, header) = (self.http.clone(), self.url.clone(), self.header.clone());
         let has_proxy = self.has_proxy;
         async move {
+            let mut request = http
+                .current()
+                .await
+                .post(url.reveal())
+                .header(CONTENT_TYPE, "application/json");
+            if let Some((name, value)) = header {
+                request = request.header(name, value);
+            }
             let json = json.map_err(|error| format!("the message cannot be written as JSON: {error}"))?;
             let mut answer = request.body(json).send().await.map_err(|error| {
                 let is_on_the_way = has_proxy && error.is_connect();
@@ -176,7 +179,7 @@ mod tests {
             "alerts.webhook",
             &Secret::new(url),
             proxy.map(Secret::new).as_ref(),
-            None,
+            &Watched::fixed(None),
         )
         .unwrap()
     }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use headwater_backup::base::channels::{Channel, Channels, Heartbeat};
 use headwater_config::channels;
 use headwater_host::Host;
+use headwater_host::real::Authorities;
 
 use email::Email;
 use http::Endpoint;
@@ -26,15 +27,15 @@ use teams::Teams;
 
 /// Creates every configured channel; none connects yet.
 ///
-/// `ca_pem` holds certificates of authorities that are trusted besides those of the system. `own_name` is the name of this
+/// The `authorities` are trusted besides those of the system. `own_name` is the name of this
 /// machine, with which mail servers are greeted.
 pub fn channels(
     settings: &channels::Channels,
-    ca_pem: Option<&[u8]>,
+    authorities: &Authorities,
     own_name: &str,
     host: &Host,
 ) -> anyhow::Result<Channels> {
-    let endpoint = |setting, url| Endpoint::new(setting, url, settings.proxy.as_ref(), ca_pem);
+    let endpoint = |setting, url| Endpoint::new(setting, url, settings.proxy.as_ref(), authorities);
     let mut found: Vec<Arc<dyn Channel>> = Vec::new();
     if let Some(webhook) = &settings.webhook {
         let endpoint = endpoint("alerts.webhook", &webhook.url)?.with_header(webhook.header.as_ref())?;
@@ -53,7 +54,7 @@ pub fn channels(
         }));
     }
     if let Some(email) = &settings.email {
-        for recipient in Email::each(email, ca_pem, own_name, &host.clock)? {
+        for recipient in Email::each(email, authorities, own_name, &host.clock)? {
             found.push(Arc::new(recipient));
         }
     }

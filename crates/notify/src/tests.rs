@@ -68,7 +68,8 @@ fn channels_of(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Vec<Arc<dyn Ch
         file: Some(("f", &text)),
     };
     let settings = Settings::resolve(&sources).unwrap();
-    channels(&settings.channels, ca_pem, "backup1", &Host::real().unwrap())
+    let authorities = headwater_host::real::Watched::fixed(ca_pem.map(<[u8]>::to_vec));
+    channels(&settings.channels, &authorities, "backup1", &Host::real().unwrap())
         .unwrap()
         .all
 }

@@ -10,6 +10,7 @@ mod sled_kv;
 mod tasks;
 mod text_file;
 mod tls;
+mod watched;
 mod write_checksum;
 
 pub use clock::SystemClock;
@@ -22,3 +23,4 @@ pub use sled_kv::SledKv;
 pub use tasks::{NoRuntime, Threads, TokioTasks};
 pub use text_file::{read_pem, read_text};
 pub use tls::{Secured, TlsAcceptor, TlsError, use_ring};
+pub use watched::{Authorities, Watched};

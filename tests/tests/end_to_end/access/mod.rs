@@ -2,3 +2,4 @@
 
 mod keys;
 mod malformed_requests;
+mod renewal;

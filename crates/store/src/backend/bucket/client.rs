@@ -2,9 +2,11 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::real::read_pem;
+use headwater_host::Blocking;
+use headwater_host::real::{Authorities, Watched, read_pem};
 use headwater_model::limits::STORE_SLOWEST_BYTES_PER_SECOND;
 
 use async_trait::async_trait;
@@ -45,7 +47,7 @@ pub fn is_plain(endpoint: Option<&str>) -> bool {
 /// Makes clients whose time limits grow with the length of what is sent and received.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    trusted: Vec<Certificate>,
+    trusted: Authorities,
     /// Whether the system's certificates are not loaded: without TLS the client must work on a machine that has none.
     is_plain: bool,
     proxy: Option<Proxy>,
@@ -53,16 +55,23 @@ pub struct Connector {
 
 impl Connector {
     /// A connector for a service at `endpoint`.
-    pub fn new(endpoint: Option<&str>, ca_file: Option<&Path>, proxy: Option<&str>) -> Result<Connector, String> {
-        let trusted = match ca_file {
-            None => Vec::new(),
-            Some(file) => {
-                let fault = |e: &dyn std::fmt::Display| format!("caFile {}: {e}", file.display());
-                let pem = read_pem(file).map_err(|e| fault(&e))?;
-                Certificate::from_pem_bundle(&pem).map_err(|e| fault(&e))?
-            }
+    pub fn new(
+        endpoint: Option<&str>,
+        ca_file: Option<&Path>,
+        proxy: Option<&str>,
+        blocking: Arc<dyn Blocking>,
+    ) -> Result<Connector, String> {
+        let read = |file: &Path| {
+            let fault = |e: &dyn std::fmt::Display| format!("caFile {}: {e}", file.display());
+            let pem = read_pem(file).map_err(|e| fault(&e))?;
+            Certificate::from_pem_bundle(&pem).map_err(|e| fault(&e))?;
+            Ok::<_, String>(pem)
         };
-        let direct = around_proxy(|name| std::env::var(name).ok());
+        let trusted = match ca_file {
+            None if is_plain(endpoint) => Watched::fixed(None),
+            _ => Authorities::watch(ca_file, blocking, read)?,
+        };
+        let direct = around_proxy(super::environment::variable);
         let through = |url: &str| match Proxy::all(url) {
             Ok(proxy) => Ok(proxy.no_proxy(NoProxy::from_string(&direct))),
             // The error's own text could contain the password.
@@ -82,7 +91,7 @@ impl Connector {
             .with_connect_timeout(CONNECT_DEADLINE)
     }
 
-    fn builder(&self, options: &ClientOptions) -> ClientBuilder {
+    fn builder(&self, options: &ClientOptions, trusted: Vec<Certificate>) -> ClientBuilder {
         // The crate reaches the metadata service over plain HTTP, whatever the bucket's service uses.
         let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp);
         let builder = ClientBuilder::new()
@@ -97,8 +106,8 @@ impl Connector {
             .no_zstd()
             .no_deflate();
         let builder = match self.is_plain {
-            true => builder.tls_certs_only(self.trusted.clone()),
-            false => builder.tls_certs_merge(self.trusted.clone()),
+            true => builder.tls_certs_only(trusted),
+            false => builder.tls_certs_merge(trusted),
         };
         match self.proxy.clone() {
             Some(proxy) => builder.proxy(proxy),
@@ -133,19 +142,32 @@ fn deadline(bytes: usize) -> Duration {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = |builder: ClientBuilder| match builder.build() {
-            Ok(client) => Ok(HttpClient::new(client)),
-            Err(error) => Err(object_store::Error::Generic {
-                store: "HTTP client",
-                source: Box::new(error),
-            }),
-        };
-        let patient = Patient {
-            // A response may take any time while its bytes keep coming.
-            reading: client(self.builder(options).read_timeout(SILENCE))?,
-            writing: client(self.builder(options).timeout(deadline(BODY_MAX_BYTES)))?,
-        };
-        Ok(HttpClient::new(Retrying(HttpClient::new(patient))))
+        let (connector, options) = (self.clone(), options.clone());
+        let clients = self.trusted.map(move |pem| {
+            let trusted = Certificate::from_pem_bundle(pem.as_deref().unwrap_or_default())?;
+            let builder = || connector.builder(&options, trusted.clone());
+            Ok::<_, reqwest::Error>(Patient {
+                // A response may take any time while its bytes keep coming.
+                reading: HttpClient::new(builder().read_timeout(SILENCE).build()?),
+                writing: HttpClient::new(builder().timeout(deadline(BODY_MAX_BYTES)).build()?),
+            })
+        });
+        let clients = clients.map_err(|error| object_store::Error::Generic {
+            store: "HTTP client",
+            source: Box::new(error),
+        })?;
+        Ok(HttpClient::new(Retrying(HttpClient::new(Renewed(clients)))))
+    }
+}
+
+/// The clients for the present certificate authorities.
+#[derive(Debug)]
+struct Renewed(Watched<Patient>);
+
+#[async_trait]
+impl HttpService for Renewed {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.0.current().await.call(request).await
     }
 }
 

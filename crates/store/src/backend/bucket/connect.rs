@@ -10,10 +10,11 @@ use jiff::Timestamp;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::HttpConnector;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ObjectStore, RetryConfig};
 
 use super::client::{Connector, is_plain};
+use super::environment::{settings, variable};
 use super::{BucketObjects, S3Bucket, credentials};
 use crate::backend::open::Access;
 use crate::backend::probe;
@@ -217,7 +218,12 @@ fn with_bucket(endpoint: &str, bucket: &str) -> Result<String, String> {
 fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucket, StoreError> {
     let shown = format!("s3://{}", place.bucket);
     let failed = |detail: String| StoreError::refused(&shown, detail);
-    let mut builder = AmazonS3Builder::from_env()
+    let mut builder = settings("AWS_")
+        .map_err(failed)?
+        .into_iter()
+        .fold(AmazonS3Builder::new(), |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
         .with_bucket_name(&place.bucket)
         // Several services lack the request that deletes many objects, and this store deletes one at a time anyway.
         .with_disable_bulk_delete(true)
@@ -261,12 +267,17 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucke
     if let Some(path_style) = place.path_style.or(place.endpoint.as_ref().map(|_| true)) {
         builder = builder.with_virtual_hosted_style_request(!path_style);
     }
-    if let Some(found) = credentials::amazon(place, blocking).map_err(failed)? {
+    if let Some(found) = credentials::amazon(place, blocking.clone()).map_err(failed)? {
         builder = builder.with_credentials(found);
     }
     // TLS protects the body already; without it the signature must. SHA-256 of a pack takes as long as sending it.
     builder = builder.with_unsigned_payload(!is_plain(endpoint.as_deref()));
-    let connector = Connector::new(endpoint.as_deref(), place.ca_file.as_deref(), place.proxy.as_deref());
+    let connector = Connector::new(
+        endpoint.as_deref(),
+        place.ca_file.as_deref(),
+        place.proxy.as_deref(),
+        blocking,
+    );
     let connector = connector.map_err(failed)?;
     builder = builder.with_client_options(connector.options());
     let http = connector.connect(&connector.options());
@@ -282,18 +293,29 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucke
 fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {
     let shown = format!("gs://{}", place.bucket);
     let failed = |detail: String| StoreError::refused(&shown, detail);
-    let mut builder = GoogleCloudStorageBuilder::from_env()
+    let mut builder = GoogleCloudStorageBuilder::new();
+    if let Some(file) = variable("SERVICE_ACCOUNT") {
+        builder = builder.with_service_account_path(file);
+    }
+    builder = settings("GOOGLE_")
+        .map_err(failed)?
+        .into_iter()
+        .fold(builder, |builder, (key, value)| builder.with_config(key, value))
         .with_bucket_name(&place.bucket)
         .with_retry(no_retries());
     if let Some(endpoint) = &place.endpoint {
         builder = builder.with_base_url(endpoint);
     }
     let (endpoint, ca_file) = (place.endpoint.as_deref(), place.ca_file.as_deref());
-    let connector = Connector::new(endpoint, ca_file, place.proxy.as_deref()).map_err(failed)?;
+    let connector = Connector::new(endpoint, ca_file, place.proxy.as_deref(), blocking.clone()).map_err(failed)?;
     builder = builder
         .with_client_options(connector.options())
         .with_http_connector(connector);
-    if let Some(file) = &place.credentials_file {
+    // The library would read the usual file only once. A service account in another variable takes precedence over it.
+    let accounts = [GoogleConfigKey::ServiceAccount, GoogleConfigKey::ServiceAccountKey];
+    let has_account = accounts.iter().any(|key| builder.get_config_value(key).is_some());
+    let usual = variable("GOOGLE_APPLICATION_CREDENTIALS").filter(|_| !has_account);
+    if let Some(file) = &place.credentials_file.clone().or(usual.map(Into::into)) {
         builder = credentials::google(builder, file, blocking).map_err(failed)?;
     }
     builder.build().map_err(|e| failed(e.to_string()))
@@ -302,9 +324,17 @@ fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<imp
 fn azure_client(place: &AzureStore, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {
     let shown = format!("az://{}", place.container);
     let failed = |detail: String| StoreError::refused(&shown, detail);
-    let mut builder = MicrosoftAzureBuilder::from_env()
+    let mut builder = settings("AZURE_")
+        .map_err(failed)?
+        .into_iter()
+        .fold(MicrosoftAzureBuilder::new(), |builder, (key, value)| {
+            builder.with_config(key, value)
+        })
         .with_container_name(&place.container)
         .with_retry(no_retries());
+    if let Some(endpoint) = variable("IDENTITY_ENDPOINT") {
+        builder = builder.with_msi_endpoint(endpoint);
+    }
     if let Some(account) = &place.account {
         builder = builder.with_account(account);
     }
@@ -312,10 +342,10 @@ fn azure_client(place: &AzureStore, blocking: Arc<dyn Blocking>) -> Result<impl 
         builder = builder.with_endpoint(endpoint.clone());
     }
     if let Some(file) = &place.key_file {
-        builder = builder.with_credentials(credentials::azure(file, blocking).map_err(failed)?);
+        builder = builder.with_credentials(credentials::azure(file, blocking.clone()).map_err(failed)?);
     }
     let (endpoint, ca_file) = (place.endpoint.as_deref(), place.ca_file.as_deref());
-    let connector = Connector::new(endpoint, ca_file, place.proxy.as_deref()).map_err(failed)?;
+    let connector = Connector::new(endpoint, ca_file, place.proxy.as_deref(), blocking).map_err(failed)?;
     builder = builder
         .with_client_options(connector.options())
         .with_http_connector(connector);

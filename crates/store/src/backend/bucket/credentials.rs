@@ -7,21 +7,26 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use headwater_host::Blocking;
-use headwater_host::real::read_text;
+use headwater_host::real::{Watched, read_text};
 use headwater_model::store_uri::S3Store;
 use object_store::aws::AwsCredential;
 use object_store::azure::{AzureAccessKey, AzureCredential};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
-use crate::backend::secret_file::{SecretFile, first_line};
+use super::environment::variable;
+use crate::backend::secret_file::{first_line, watch};
+
+/// Credentials from a file.
+#[derive(Debug)]
+struct FromFile<T>(Watched<T>);
 
 #[async_trait]
-impl<T: Send + Sync + 'static> CredentialProvider for SecretFile<T> {
+impl<T: std::fmt::Debug + Send + Sync + 'static> CredentialProvider for FromFile<T> {
     type Credential = T;
 
     async fn get_credential(&self) -> object_store::Result<Arc<T>> {
-        Ok(self.current().await)
+        Ok(self.0.current().await)
     }
 }
 
@@ -39,7 +44,6 @@ pub fn amazon(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Pro
         }))));
     }
     let is_configured = place.credentials_file.is_some() || place.profile.is_some();
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if !is_configured && variable("AWS_ACCESS_KEY_ID").is_some() {
         return Ok(None);
     }
@@ -52,8 +56,8 @@ pub fn amazon(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Pro
     };
     let profile = place.profile.clone().or_else(|| variable("AWS_PROFILE"));
     let profile = profile.unwrap_or_else(|| "default".to_owned());
-    match SecretFile::open(&file, blocking, move |text| section(text, &profile)) {
-        Ok(opened) => Ok(Some(Arc::new(opened))),
+    match watch(&file, blocking, move |text| section(text, &profile)) {
+        Ok(opened) => Ok(Some(Arc::new(FromFile(opened)))),
         Err(fault) if is_configured => Err(format!("credentials file {}: {fault}", file.display())),
         Err(fault) => {
             if file.is_file() {
@@ -102,7 +106,7 @@ fn section(text: &str, profile: &str) -> Result<AwsCredential, String> {
 
 /// The key of an Azure storage account, from a file.
 pub fn azure(file: &Path, blocking: Arc<dyn Blocking>) -> Result<Provider<AzureCredential>, String> {
-    let opened = SecretFile::open(file, blocking, |text| {
+    let opened = watch(file, blocking, |text| {
         let key = AzureAccessKey::try_new(first_line(text)?.trim());
         // The crate's own error text could contain the key.
         let key = key.map_err(|_| "its first line is not the key of a storage account, which is Base64".to_owned())?;
@@ -110,13 +114,13 @@ pub fn azure(file: &Path, blocking: Arc<dyn Blocking>) -> Result<Provider<AzureC
     });
     opened.map_or_else(
         |fault| Err(format!("keyFile {}: {fault}", file.display())),
-        |opened| Ok(Arc::new(opened) as _),
+        |opened| Ok(Arc::new(FromFile(opened)) as _),
     )
 }
 
 /// Google's tokens, which are requested with the key in a file.
 #[derive(Debug)]
-struct GoogleFile(SecretFile<Provider<GcpCredential>>);
+struct GoogleFile(Watched<Provider<GcpCredential>>);
 
 #[async_trait]
 impl CredentialProvider for GoogleFile {
@@ -139,7 +143,7 @@ pub fn google(
         false => named.clone().with_application_credentials(&path),
     };
     let with_it = with_file.clone();
-    let opened = SecretFile::open(file, blocking, move |text| {
+    let opened = watch(file, blocking, move |text| {
         if text.contains("\"external_account") {
             let cure = "workload identity federation (external_account) is not supported: use the key of a service account, or \
                         the identity of a machine at Google";

@@ -9,6 +9,7 @@
 mod client;
 mod connect;
 mod credentials;
+mod environment;
 mod failure;
 mod listing;
 mod locks;

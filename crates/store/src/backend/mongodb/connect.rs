@@ -6,6 +6,7 @@ use std::time::Duration;
 use bson::{Document, doc};
 use futures::FutureExt;
 use headwater_host::Host;
+use headwater_host::real::{Watched, read_text};
 use headwater_model::redact;
 use headwater_model::store_uri::MongodbStore;
 use headwater_mongo::route::{self, ConnectError, Connection};
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use super::renewed::RenewedObjects;
 use super::{MongodbObjects, failure};
 use crate::backend::open::Access;
-use crate::backend::secret_file::{SecretFile, first_line};
+use crate::backend::secret_file::first_line;
 use crate::objects::{Objects, StoreError};
 
 /// How long a write waits for its majority. It may still be committed afterwards.
@@ -47,18 +48,23 @@ pub async fn connect(
     access: Access,
     host: &Host,
 ) -> Result<(Arc<dyn Objects>, BackingSet), StoreError> {
-    let Some(file) = place.password_file.clone() else {
-        let (objects, set) = prepared(place, None, access, host).await?;
-        return Ok((Arc::new(objects), set));
+    let shown = redact::uri(&place.connection);
+    let parsed = ConnectionString::parse(&place.connection).map_err(|message| refused(&shown, message))?;
+    let (file, blocking) = (place.password_file.clone(), host.blocking.clone());
+    let files = Vec::from_iter(file.iter().chain(parsed.files()).cloned());
+    let read = move || {
+        let Some(file) = &file else { return Ok(None) };
+        let found = read_text(file)
+            .map_err(|e| e.to_string())
+            .and_then(|text| first_line(&text));
+        found
+            .map(Some)
+            .map_err(|fault| format!("passwordFile {}: {fault}", file.display()))
     };
-    let (shown, named) = (redact::uri(&place.connection), file.display().to_string());
-    let blocking = host.blocking.clone();
-    let password = host
-        .blocking(move || SecretFile::open(&file, blocking, first_line))
-        .await;
-    let password = password.map_err(|fault| refused(&shown, format!("passwordFile {named}: {fault}")))?;
+    let password = host.blocking(move || Watched::open(files, blocking, read)).await;
+    let password = password.map_err(|fault| refused(&shown, fault))?;
     let first = password.current().await;
-    let (objects, set) = prepared(place, Some(&first), access, host).await?;
+    let (objects, set) = prepared(place, first.as_deref(), access, host).await?;
     let renewed = RenewedObjects {
         place: place.clone(),
         host: host.clone(),

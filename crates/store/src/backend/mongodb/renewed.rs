@@ -1,4 +1,4 @@
-//! A store whose password is in a file. The driver keeps the password that a client was made with, so when the file
+//! A store whose password or certificates are in files. The driver keeps what a client was made with, so when a file
 //! changes, a new client is made. Operations that are running on the old client end there.
 
 use std::ops::Range;
@@ -7,20 +7,21 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::Host;
+use headwater_host::real::Watched;
 use headwater_model::store_uri::MongodbStore;
 use parking_lot::Mutex;
 
 use super::{MongodbObjects, connect};
-use crate::backend::secret_file::SecretFile;
 use crate::objects::{ObjectMeta, Objects, Put, StoreError};
 
-/// A store that connects again when its password changes.
+/// A store that connects again when one of its files changes.
 pub struct RenewedObjects {
     pub(super) place: MongodbStore,
     pub(super) host: Host,
-    pub(super) password: SecretFile<String>,
+    /// The content of the password file, if there is one. It is also renewed when only a certificate changes.
+    pub(super) password: Watched<Option<String>>,
     /// The store, and the password that it was opened with.
-    pub(super) opened: Mutex<(Arc<String>, MongodbObjects)>,
+    pub(super) opened: Mutex<(Arc<Option<String>>, MongodbObjects)>,
 }
 
 impl RenewedObjects {
@@ -31,13 +32,13 @@ impl RenewedObjects {
         if Arc::ptr_eq(&known, &password) {
             return objects;
         }
-        match connect::client(&self.place, Some(&password), &self.host).await {
+        match connect::client(&self.place, password.as_deref(), &self.host).await {
             Ok((renewed, _)) => {
                 *opened() = (password, renewed.clone());
                 renewed
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot connect with the new password; still using the old one");
+                tracing::warn!(%error, "cannot connect with the new password or certificate; still using the old one");
                 objects
             }
         }
