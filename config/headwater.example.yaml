@@ -20,6 +20,12 @@ cluster:
   keyFile: ""                         # file with the cluster's key; empty for cluster.key in node.dir
   heartbeat: 120ms                    # Raft heartbeat interval, the same for all nodes; use 300ms across sites
 
+# Keys that you create with `headwater key new --kind api`, the same for all nodes. A changed file revokes its former key.
+access:
+  adminKeyFile: ""                    # file with an API key with the role admin; empty for none
+  operatorKeyFile: ""                 # file with an API key with the role operator, as for `headwater apply`; empty for none
+  agentKeyFile: ""                    # file with an API key for the agents of all deployments; empty for none
+
 store:
   uri: file:/var/lib/headwater/store  # where backups are stored: file:PATH, mongodb://HOSTS/DATABASE, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
   oplogUri: ""                        # where oplog slices are stored; empty for store.uri

@@ -292,7 +292,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => read(global, store, *restore, restore::Restore::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
-        Command::Key(key::Key::New { name }) => key::new(name, global.output),
+        Command::Key(key::Key::New(new)) => new.run(global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
         Command::Key(key) => ask(global, key, key::Key::run),
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),

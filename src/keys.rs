@@ -11,6 +11,7 @@ use headwater_model::written;
 use headwater_protocol::access;
 use rand::RngCore;
 use rand::rngs::OsRng;
+use tempfile::NamedTempFile;
 
 /// Random bytes of a cluster's key, which is written in hexadecimal digits.
 const KEY_BYTES: usize = 32;
@@ -46,7 +47,7 @@ pub fn of_cluster(dir: &Path, file: Option<&Path>, begins: bool) -> Outcome<Stri
     match file {
         Some(file) => read(file).map_err(without_cluster_key(&kept)),
         None if kept.exists() || !begins => read(&kept).map_err(without_cluster_key(&kept)),
-        None => keep(&kept, random_hex(KEY_BYTES)),
+        None => keep(&kept, new_cluster_key()),
     }
 }
 
@@ -102,6 +103,50 @@ pub fn new_api_key() -> String {
     OsRng.fill_bytes(&mut id);
     OsRng.fill_bytes(&mut secret);
     access::key_text(id, secret)
+}
+
+/// A random key for the daemons of a cluster.
+pub fn new_cluster_key() -> String {
+    random_hex(KEY_BYTES)
+}
+
+/// A key file that does not exist yet. Its name appears only with its whole content.
+pub struct NewFile {
+    path: PathBuf,
+    aside: NamedTempFile,
+}
+
+impl NewFile {
+    /// Fails if the file exists or cannot be written, so that no key is created in vain.
+    pub fn prepare(path: &Path) -> Outcome<NewFile> {
+        if path.symlink_metadata().is_ok() {
+            let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+            return Err(failure.help("choose another name: it may hold the only copy of a key"));
+        }
+        let aside = NamedTempFile::new_in(directory_of(path)).map_err(|e| file_fault("write", path, &e))?;
+        Ok(NewFile {
+            path: path.to_owned(),
+            aside,
+        })
+    }
+
+    /// Writes the key for its owner alone, and returns a sentence that says so.
+    pub fn write(self, key: &str) -> Outcome<String> {
+        let NewFile { path, mut aside } = self;
+        let write = || {
+            writeln!(aside, "{key}")?;
+            aside.as_file().sync_all()?;
+            aside.persist_noclobber(&path)?;
+            std::fs::File::open(directory_of(&path))?.sync_all()
+        };
+        write().map_err(|e| file_fault("write", &path, &e))?;
+        Ok(format!("The key is in {}.", path.display()))
+    }
+}
+
+fn directory_of(file: &Path) -> &Path {
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
 }
 
 /// Reads a key file.
@@ -305,5 +350,18 @@ mod tests {
         assert_eq!(id("agent.key"), id("agent.key"));
         // Even root cannot write there.
         assert_ne!(id("absent/agent.key"), id("absent/agent.key"));
+    }
+
+    #[test]
+    fn a_new_key_never_replaces_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("k");
+        let (first, second) = (NewFile::prepare(&path).unwrap(), NewFile::prepare(&path).unwrap());
+        first.write("first").unwrap();
+        assert!(second.write("second").is_err());
+        assert_eq!(NewFile::prepare(&path).err().unwrap().exit, Exit::Conflict);
+        assert_eq!(read(&path).unwrap(), "first");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(dir.path().read_dir().unwrap().count(), 1);
     }
 }

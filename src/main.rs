@@ -16,6 +16,7 @@ mod recovery_kit;
 mod restore_point;
 mod runtime;
 mod signals;
+mod supplied_keys;
 mod systemd;
 
 use std::process::ExitCode;

@@ -65,10 +65,13 @@ impl KeyFile {
 }
 
 fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::MetadataExt;
     let about = std::fs::metadata(path).map_err(|e| e.to_string())?;
-    if about.permissions().mode() & 0o077 != 0 {
-        tracing::warn!(file = %path.display(), "other users of the machine can read the master keys; chmod 600");
+    // Kubernetes and the packages give a file of root to the daemon through its group.
+    let is_own = std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == about.uid()) && about.uid() != 0;
+    let (others, fix) = if is_own { (0o077, "600") } else { (0o007, "o-rwx") };
+    if about.mode() & others != 0 {
+        tracing::warn!(file = %path.display(), "other users of the machine can read the master keys; chmod {fix}");
     }
     let text = read_text(path).map_err(|e| e.to_string())?;
     key_file::parse(&text)

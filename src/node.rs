@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use crate::diagnosis::ThisMachine;
 use crate::keys::Keys;
 use crate::master_keys;
+use crate::supplied_keys::SuppliedKeys;
 
 /// Pause before a store that did not answer is opened again. The client of a bucket has retried for 30 s by then.
 const STORE_PAUSE: Duration = Duration::from_secs(5);
@@ -37,6 +38,8 @@ pub struct Node {
     pub door: PeerEndpoint,
     /// Accepts TLS connections; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
+    /// The key files that it follows.
+    pub keys: SuppliedKeys,
 }
 
 /// Starts a node. Must be called on a runtime with several threads.
@@ -93,13 +96,19 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         ..tuning
     };
     let daemon = headwater_api::start(env, settings, options, complete).await?;
+    let keys = SuppliedKeys::of(settings, &key, &host);
     let door = PeerEndpoint {
         key,
         cluster: daemon.cluster.clone(),
         node: daemon.control.node().0,
         server: daemon.server.clone(),
     };
-    Ok(Node { daemon, door, tls })
+    Ok(Node {
+        daemon,
+        door,
+        tls,
+        keys,
+    })
 }
 
 /// Opens the stores. A node that has run before waits for a store that does not answer; at a first start the cause is more

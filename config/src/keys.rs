@@ -92,6 +92,21 @@ pub const CLUSTER_HEARTBEAT: Key = Key {
     path: "cluster.heartbeat",
     meaning: "Raft heartbeat interval, the same for all nodes; use 300ms across sites",
 };
+/// The file with an admin's key that the user supplies.
+pub const ACCESS_ADMIN_KEY_FILE: Key = Key {
+    path: "access.adminKeyFile",
+    meaning: "file with an API key with the role admin; empty for none",
+};
+/// The file with an operator's key that the user supplies.
+pub const ACCESS_OPERATOR_KEY_FILE: Key = Key {
+    path: "access.operatorKeyFile",
+    meaning: "file with an API key with the role operator, as for `headwater apply`; empty for none",
+};
+/// The file with an agent's key that the user supplies.
+pub const ACCESS_AGENT_KEY_FILE: Key = Key {
+    path: "access.agentKeyFile",
+    meaning: "file with an API key for the agents of all deployments; empty for none",
+};
 /// Where backups are stored.
 pub const STORE_URI: Key = Key {
     path: "store.uri",
@@ -277,7 +292,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 45] = [
+pub const KEYS: [Key; 48] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -287,6 +302,9 @@ pub const KEYS: [Key; 45] = [
     CLUSTER_JOIN,
     CLUSTER_KEY,
     CLUSTER_HEARTBEAT,
+    ACCESS_ADMIN_KEY_FILE,
+    ACCESS_OPERATOR_KEY_FILE,
+    ACCESS_AGENT_KEY_FILE,
     STORE_URI,
     STORE_OPLOG_URI,
     STORE_SYNC_URI,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use headwater_model::limits::{self, MIB};
-use headwater_model::{MasterKeyId, StoreUri, written};
+use headwater_model::{KeyRole, MasterKeyId, StoreUri, written};
 
 use crate::channels::{self, Channels};
 use crate::copies::{CopySettings, copies};
@@ -42,6 +42,8 @@ pub struct Settings {
     pub cluster_key: Option<PathBuf>,
     /// Milliseconds between the heartbeats of the cluster's leader. Each must be answered before the next.
     pub heartbeat_ms: u64,
+    /// The files with API keys that the user supplies, each for all deployments.
+    pub api_keys: Vec<(KeyRole, PathBuf)>,
     /// Where backups are stored.
     pub store: StoreUri,
     /// Where oplog slices are stored; `None` for the same place.
@@ -198,6 +200,7 @@ impl Settings {
                 // new leader is elected.
                 time_between(text, "50ms", "500ms")
             })?,
+            api_keys: api_keys(&lookup)?,
             store: lookup.get(keys::STORE_URI, StoreUri::File(dir.join("store")), StoreUri::from_str)?,
             oplog_store: lookup.get(keys::STORE_OPLOG_URI, None, place_if_any)?,
             sync_store: lookup.get(keys::STORE_SYNC_URI, None, place_if_any)?,
@@ -314,6 +317,18 @@ impl<'a> Lookup<'a> {
 
 fn path_if_any(text: &str) -> Result<Option<PathBuf>, String> {
     Ok((!text.is_empty()).then(|| PathBuf::from(text)))
+}
+
+fn api_keys(lookup: &Lookup<'_>) -> Result<Vec<(KeyRole, PathBuf)>, SettingsError> {
+    let mut files = Vec::new();
+    for (role, key) in [
+        (KeyRole::Admin, keys::ACCESS_ADMIN_KEY_FILE),
+        (KeyRole::Operator, keys::ACCESS_OPERATOR_KEY_FILE),
+        (KeyRole::Agent, keys::ACCESS_AGENT_KEY_FILE),
+    ] {
+        files.extend(lookup.get(key, None, path_if_any)?.map(|file| (role, file)));
+    }
+    Ok(files)
 }
 
 fn tls(lookup: &Lookup<'_>) -> Result<Option<Tls>, SettingsError> {

@@ -1,5 +1,7 @@
 //! `headwater access`: API keys, and the audit log.
 
+use std::path::PathBuf;
+
 use clap::{ArgGroup, Subcommand, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -8,24 +10,26 @@ use headwater_model::{DeploymentName, KeyName, KeyRole};
 use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
 use serde_json::json;
 
-use crate::cli::{complete, preview};
+use crate::cli::{complete, preview, typed};
+use crate::keys::NewFile;
 use crate::output::{Format, counted, table};
 
 /// Create and revoke API keys, and show the audit log.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater access create alice --role viewer > alice.key
-  headwater access create oncall --role restorer --deployment shop > oncall.key
-  headwater access create agent-shop --agent --deployment shop > agent.key
+  headwater access create alice --role viewer --to alice.key
+  headwater access create oncall --role restorer --deployment shop --to oncall.key
+  headwater access create agents --agent --all-deployments --to agent.key
   headwater access list
   headwater access revoke alice
   headwater access log --output json\n")]
 pub enum Access {
     /// Create an API key and print it; it is shown only once
     #[command(group(ArgGroup::new("kind").required(true).args(["role", "agent"])))]
+    #[command(group(ArgGroup::new("scope").args(["deployment", "all_deployments"])))]
     #[command(before_help = "Examples:
-  headwater access create alice --role viewer > alice.key
-  headwater access create agent-shop --agent --deployment shop > agent.key\n")]
+  headwater access create alice --role viewer --to alice.key
+  headwater access create agent-shop --agent --deployment shop --to agent.key\n")]
     Create {
         /// Name for the key
         name: KeyName,
@@ -33,11 +37,17 @@ pub enum Access {
         #[arg(long, value_enum, ignore_case = true)]
         role: Option<Role>,
         /// Create an agent key, which can only upload backups of its deployments
-        #[arg(long, requires = "deployment")]
+        #[arg(long, requires = "scope")]
         agent: bool,
         /// Limit the key to this deployment; may be repeated [default: all]
         #[arg(long, value_name = "NAME", add = complete::deployments())]
         deployment: Vec<DeploymentName>,
+        /// Let an agent key cover all deployments, future ones too. It can fetch their connection strings
+        #[arg(long)]
+        all_deployments: bool,
+        /// Write the key to this new file instead of printing it; an existing file is never overwritten
+        #[arg(long, value_name = "FILE", value_parser = typed::path())]
+        to: Option<PathBuf>,
     },
     /// List API keys, without their secrets
     List,
@@ -88,13 +98,26 @@ impl Access {
                 role,
                 agent: _,
                 deployment,
+                all_deployments,
+                to,
             } => {
+                let file = to.as_deref().map(NewFile::prepare).transpose()?;
                 let request = CreateKey {
                     name,
                     role: role.map_or(KeyRole::Agent, Role::of_key),
                     deployments: deployment,
+                    all_deployments,
                 };
                 let created: CreatedKey = client.post("/api/v1/access/keys", &request).await?;
+                if let Some(file) = file {
+                    let name = &created.view.name;
+                    let written = file.write(&created.key).map_err(|failure| {
+                        failure.help(format!(
+                            "the key exists, but is lost: run `headwater access revoke {name}`"
+                        ))
+                    })?;
+                    return format.print(&created.view, |_| written.clone());
+                }
                 if format == Format::Table {
                     eprintln!("The key is shown only once: store it in a file that only its owner can read.");
                 }

@@ -217,6 +217,12 @@ async fn cluster_key(settings: &Settings) -> Outcome<String> {
 /// Serves requests until `stop` resolves.
 pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = ()>) -> Outcome {
     let tls = node.tls.clone();
+    let stop = async {
+        tokio::select! {
+            () = stop => {}
+            never = node.keys.follow(&node.daemon.api) => match never {},
+        }
+    };
     headwater_service::serve(
         node.daemon.api.clone(),
         node.door.clone(),

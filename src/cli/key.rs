@@ -1,6 +1,8 @@
 //! `headwater key`: master keys of encryption at rest.
 
-use clap::Subcommand;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
@@ -14,23 +16,25 @@ use headwater_store::sealed::key_file;
 use serde::Serialize;
 
 use crate::cli::key_export::Export;
-use crate::cli::trash;
+use crate::cli::{trash, typed};
+use crate::keys::{self, NewFile};
 use crate::output::{Format, table};
 
 /// Create and rotate the master keys of encrypted backups.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater key new > /etc/headwater/master.keys      for daemon --master-key-file
+  headwater key new --to /etc/headwater/master.keys   for daemon --master-key-file
   headwater key list
   headwater key export --config daemon.yaml --to-dir kit
   headwater key rotate                                after a new key was put first in the file
   headwater key rotate shop\n")]
 pub enum Key {
-    /// Print a new master key, as a line for --master-key-file
-    New {
-        /// Name for the key [default: k- and eight digits]
-        name: Option<MasterKeyId>,
-    },
+    /// Create a master key, as a line for --master-key-file, or another kind of key; it needs no daemon
+    #[command(before_help = "Examples:
+  headwater key new --to master.keys
+  headwater key new --kind cluster --to cluster.key
+  headwater key new --kind api --to agent.key\n")]
+    New(New),
     /// Export a recovery kit: the master keys, and the URI and credentials of the store
     Export(Export),
     /// List the encrypted deployments with their master keys
@@ -51,22 +55,60 @@ struct Rotated {
     now: Rewrapped,
 }
 
-/// Prints a new master key.
-pub fn new(name: Option<MasterKeyId>, format: Format) -> Outcome {
-    let entropy: &dyn Entropy = &OsEntropy;
-    let chosen = format!("k-{:08x}", entropy.number() >> 32);
-    let name = match name {
-        Some(name) => name,
-        None => MasterKeyId::new(&chosen).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?,
-    };
-    format.print(&key_file::new_line(&name, entropy), |line| line.clone())
+/// The options of `key new`.
+#[derive(Debug, Args)]
+pub struct New {
+    /// Name for a master key [default: k- and eight digits]
+    name: Option<MasterKeyId>,
+    /// What the key is for
+    #[arg(long, value_enum, ignore_case = true, default_value = "master")]
+    kind: Kind,
+    /// Write the key to this new file instead of printing it; an existing file is never overwritten
+    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    to: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    /// Encrypts backups
+    Master,
+    /// Shared by the daemons, for --cluster-key
+    Cluster,
+    /// An API key, for the settings access.adminKeyFile, operatorKeyFile and agentKeyFile
+    Api,
+}
+
+impl New {
+    /// Runs the command.
+    pub fn run(self, format: Format) -> Outcome {
+        let entropy: &dyn Entropy = &OsEntropy;
+        let key = match (self.kind, self.name) {
+            (Kind::Master, Some(name)) => key_file::new_line(&name, entropy),
+            (Kind::Master, None) => {
+                let name = MasterKeyId::new(&format!("k-{:08x}", entropy.number() >> 32));
+                key_file::new_line(&name.map_err(|e| Failure::new(Exit::Failed, e.to_string()))?, entropy)
+            }
+            (_, Some(_)) => return Err(Failure::new(Exit::Usage, "only a master key has a name").help("omit it")),
+            (Kind::Cluster, None) => keys::new_cluster_key(),
+            (Kind::Api, None) => keys::new_api_key(),
+        };
+        match self.to {
+            Some(file) => {
+                let written = NewFile::prepare(&file)?.write(&key)?;
+                format.print(&serde_json::json!({ "file": file.to_string_lossy() }), |_| {
+                    written.clone()
+                })
+            }
+            None => format.print(&key, String::clone),
+        }
+    }
 }
 
 impl Key {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         match self {
-            Key::New { name } => new(name, format),
+            Key::New(new) => new.run(format),
             Key::Export(export) => export.run(format).await,
             Key::List => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;

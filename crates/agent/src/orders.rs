@@ -25,6 +25,10 @@ use crate::source::driver::Driver;
 use crate::throttle::SharedRate;
 use crate::{capacity, stream, trial};
 
+/// A daemon registers the keys in its files a moment after it begins to answer. This is shorter than `minReadySeconds` of the
+/// chart, so that a wrong key still stops an update.
+const KEY_KNOWN_WITHIN: Duration = Duration::from_secs(2);
+
 /// Why an agent cannot work at all.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
@@ -38,8 +42,8 @@ pub enum AgentError {
 
 /// Asks for orders and follows them until `stop` becomes true or its sender is dropped.
 ///
-/// Fails only if the settings cannot work, or if the service refuses the key at the very first request. After that,
-/// every error is retried.
+/// Fails only if the settings cannot work, or if the service rejects the key from the very first request on. After
+/// that, every error is retried.
 pub async fn run(host: Host, settings: AgentSettings, stop: watch::Receiver<bool>) -> Result<(), AgentError> {
     let reach = Connections {
         service: Arc::new(Http::new(&settings)?),
@@ -225,7 +229,7 @@ async fn follow(
         let run = stream::run(host.clone(), settings, service, source, reports, rate, order);
         host.spawn(run).abort_handle()
     };
-    let (mut heard, mut known) = (false, None);
+    let (mut heard, mut known, mut first_refused) = (false, None, None);
     loop {
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
         // late answer could put at risk.
@@ -266,7 +270,9 @@ async fn follow(
                 }
             }
             Err(refusal) if matches!(refusal.kind, RefusalKind::Unauthorized | RefusalKind::Forbidden) && !heard => {
-                return Err(AgentError::Key(refusal.message));
+                if first_refused.get_or_insert_with(Instant::now).elapsed() >= KEY_KNOWN_WITHIN {
+                    return Err(AgentError::Key(refusal.message));
+                }
             }
             Err(refusal) => tracing::error!(
                 "the service rejects this agent's request for orders: {}",

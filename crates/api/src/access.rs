@@ -126,11 +126,14 @@ impl Access {
     }
 }
 
-/// An agent's key can fetch the connection strings of its deployments, so it must name them. An administrator can
-/// create keys for any deployment, so limiting its own key would protect nothing.
+/// An agent's key can fetch the connection strings of its deployments, so it must name them or ask for all. An
+/// administrator can create keys for any deployment, so limiting its own key would protect nothing.
 fn check(request: &CreateKey) -> Result<(), Refusal> {
     let message = match (request.role, request.deployments.is_empty()) {
-        (KeyRole::Agent, true) => "an agent key must list the deployments that it may back up",
+        (_, false) if request.all_deployments => "a key is either for all deployments or for the listed ones",
+        (KeyRole::Agent, true) if !request.all_deployments => {
+            "an agent key must list the deployments that it may back up, or have all_deployments"
+        }
         (KeyRole::Admin, false) => "an admin key cannot be limited to deployments",
         _ => return Ok(()),
     };
@@ -178,8 +181,16 @@ mod tests {
             name: "n".parse().unwrap(),
             role,
             deployments: deployments.iter().map(|name| name.parse().unwrap()).collect(),
+            all_deployments: false,
+        };
+        let for_all = |request| {
+            check(&CreateKey {
+                all_deployments: true,
+                ..request
+            })
         };
         for role in KeyRole::ALL {
+            assert!(for_all(request(role, &[])).is_ok() && for_all(request(role, &["shop"])).is_err());
             assert_eq!(check(&request(role, &[])).is_ok(), role != KeyRole::Agent, "{role}");
             assert_eq!(
                 check(&request(role, &["shop"])).is_ok(),

@@ -19,6 +19,14 @@ pub fn key_id(key: &str) -> Option<&str> {
     (!id.is_empty() && !secret.is_empty()).then_some(id)
 }
 
+/// Whether a text has the form and the length that [`key_text`] gives. The cluster stores a fast hash, which would not protect
+/// a short secret.
+pub fn is_whole_key(key: &str) -> bool {
+    let is_hex = |text: &str, len| text.len() == len && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+    let parts = key.strip_prefix(BEGIN).and_then(|rest| rest.split_once('_'));
+    parts.is_some_and(|(id, secret)| is_hex(id, 8) && is_hex(secret, 64))
+}
+
 /// An API key to create.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -27,10 +35,13 @@ pub struct CreateKey {
     pub name: KeyName,
     /// The role of the key.
     pub role: KeyRole,
-    /// The deployments that the key is for; empty for all. The key of an agent must name at least one, and that of an
-    /// administrator none.
+    /// The deployments that the key is for; empty for all. The key of an agent must name at least one or have
+    /// `all_deployments`, and that of an administrator names none.
     #[serde(default)]
     pub deployments: Vec<DeploymentName>,
+    /// Confirms that the key of an agent is for all deployments, future ones too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_deployments: bool,
 }
 
 /// An API key that was created.
@@ -112,6 +123,7 @@ mod tests {
         let key = key_text([0, 1, 0xfe, 0xff], [7; 32]);
         assert_eq!(key.len(), 3 + 8 + 1 + 64);
         assert_eq!(key_id(&key), Some("0001feff"));
+        assert!(is_whole_key(&key) && !is_whole_key(&key[..74]) && !is_whole_key("hw_0001feff_secret"));
         for wrong in ["", "hw_", "hw_ab", "hw__x", "hw_ab_", "Hw_ab_x", "abcdef"] {
             assert_eq!(key_id(wrong), None, "{wrong}");
         }

@@ -11,6 +11,8 @@
 //! The key itself is never sent, and neither calls nor answers can be forged or changed. An attacker can repeat a call, so every
 //! call must be harmless when repeated. Without TLS an attacker can also read them: use a private network then.
 
+use std::sync::{Arc, PoisonError, RwLock};
+
 use crate::trash::TrashEntryView;
 
 /// The path of all calls.
@@ -33,9 +35,9 @@ pub const KIND_JOIN: u8 = 17;
 /// Numbers from here on stand for addresses whose nodes are not known yet. No node has such a number.
 pub const STRANGERS: u64 = u64::MAX - 1000;
 
-/// The secret that the daemons of one cluster share.
+/// The secret that the daemons of one cluster share. Its clones follow a replacement.
 #[derive(Clone)]
-pub struct ClusterKey([u8; 32]);
+pub struct ClusterKey(Arc<RwLock<[u8; 32]>>);
 
 /// What the headers of a call say.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,10 +72,17 @@ impl Envelope {
 impl ClusterKey {
     /// Derives the key from the text of a key file.
     pub fn new(text: &str) -> Self {
-        ClusterKey(blake3::derive_key(
-            "headwater 2026-11 calls between daemons",
-            text.as_bytes(),
-        ))
+        let secret = blake3::derive_key("headwater 2026-11 calls between daemons", text.as_bytes());
+        ClusterKey(Arc::new(RwLock::new(secret)))
+    }
+
+    /// Takes the key of another text into use.
+    pub fn replace(&self, text: &str) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = ClusterKey::new(text).secret();
+    }
+
+    fn secret(&self) -> [u8; 32] {
+        *self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The names and values of a call's headers.
@@ -122,13 +131,13 @@ impl ClusterKey {
     fn purge(&self, entry: &TrashEntryView) -> blake3::Hash {
         let deleted = entry.deleted.as_deref().unwrap_or_default();
         blake3::keyed_hash(
-            &self.0,
+            &self.secret(),
             format!("purge {} {} {deleted}", entry.id, entry.deployment).as_bytes(),
         )
     }
 
     fn call(&self, envelope: &Envelope, body: &[u8]) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        let mut hasher = blake3::Hasher::new_keyed(&self.secret());
         hasher.update(b"call");
         hasher.update(&(envelope.cluster.len() as u64).to_le_bytes());
         hasher.update(envelope.cluster.as_bytes());
@@ -141,7 +150,7 @@ impl ClusterKey {
     }
 
     fn answer(&self, nonce: &[u8; 16], body: &[u8]) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
+        let mut hasher = blake3::Hasher::new_keyed(&self.secret());
         hasher.update(b"answer").update(nonce).update(body);
         hasher.finalize()
     }

@@ -120,11 +120,22 @@ impl KnownAgents {
             let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
             match (is_taken_up || is_new, has_led) {
                 (true, _) => Some((name, Vec::new())),
-                (false, true) => Some((name, vec![health::no_agent("", deployment.created_ms)])),
+                (false, true) => Some((name, vec![self.no_agent(name, deployment.created_ms)])),
                 (false, false) => None,
             }
         });
         judged.map(|(name, conditions)| (name.clone(), conditions)).collect()
+    }
+
+    fn no_agent(&self, name: &DeploymentName, since_ms: i64) -> Condition {
+        if self.has_agent_for(name) || !self.agents.values().any(is_there) {
+            return health::no_agent("", since_ms);
+        }
+        let reason = format!(
+            "the keys of the running agents do not cover {name}: give one the key from `headwater access create \
+             agent-{name} --agent --deployment {name}`, or a key with --all-deployments"
+        );
+        Condition::new(BackupState::NoAgent, Some(since_ms), reason)
     }
 
     /// Why the last report of a sharded cluster, by the agent that streams it, cannot be recorded.

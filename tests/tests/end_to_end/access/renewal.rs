@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use headwater_tests::verification::{until_complete, until_stored};
 use headwater_tests::{Authority, Hook, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, s3, until};
+use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_daemons_and_channels_follow_a_new_authority() -> Result<()> {
@@ -31,18 +32,15 @@ async fn agents_daemons_and_channels_follow_a_new_authority() -> Result<()> {
     fs::copy(next.file(), former.file())?;
     fs::copy(&renewed.key, &certificate.key)?;
     fs::copy(&renewed.cert, &certificate.cert)?;
+    until("a notification", || async {
+        Ok(pair.commands().json(&["alerts", "test"]).await.ok())
+    })
+    .await?;
     // Each restart ends the old connections. Two daemons have a majority only if they trust each other.
     for daemon in [0, 1] {
         pair.daemon(daemon)?.kill()?;
         pair.start_daemon(daemon).await?;
         pair.until_whole().await?;
-        if daemon == 0 {
-            let sent = pair.commands_to(1, pair.commands().binary())?;
-            until("a notification", || async {
-                Ok(sent.json(&["alerts", "test"]).await.ok())
-            })
-            .await?;
-        }
     }
     until_stored(pair.commands(), source.mark("with the new authority").await?).await
 }
@@ -73,4 +71,84 @@ async fn the_variables_of_a_bucket_may_have_line_ends() -> Result<()> {
         "{ended:?}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn supplied_keys_are_followed_and_an_agent_key_can_cover_future_deployments() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    // The daemon may see a new key before the agent does.
+    env.expect_error("this API key is unknown or revoked");
+    let folder = env.new_folder("keys")?;
+    let file = |name: &str| folder.join(name).display().to_string();
+    let mut headwater = env
+        .headwater()?
+        .with_env("HEADWATER_CLUSTER_KEY_FILE", &file("cluster"))
+        .with_env("HEADWATER_ACCESS_OPERATOR_KEY_FILE", &file("weak"))
+        .with_env("HEADWATER_ACCESS_AGENT_KEY_FILE", &file("agent"));
+    for (kind, name) in [
+        ("cluster", "cluster"),
+        ("cluster", "cluster2"),
+        ("api", "agent2"),
+        ("api", "agent3"),
+    ] {
+        headwater
+            .json(&["key", "new", "--kind", kind, "--to", &file(name)])
+            .await?;
+    }
+    fs::write(file("weak"), "hw_0a1b2c3d_secret\n")?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    headwater.start_daemon().await?;
+
+    let create = [
+        "access",
+        "create",
+        "other",
+        "--agent",
+        "--deployment=other",
+        "--to",
+        &file("agent"),
+    ];
+    headwater.json(&create).await?;
+    let narrow = fs::read_to_string(file("agent"))?;
+    ensure!(headwater.run(create).await?.code == 5 && fs::read_to_string(file("agent"))? == narrow);
+    headwater.start_agent_with_key(&folder.join("agent"))?;
+    headwater
+        .json(&["deployment", "add", "default", "--uri", &source.uri()])
+        .await?;
+    // A key that the cluster knows keeps its scope, although it is in the daemon's file.
+    let is_explained = |status: &Value| status.to_string().contains("do not cover default").then_some(());
+    headwater.until("the reason", &["status"], is_explained).await?;
+
+    fs::copy(file("agent2"), file("agent"))?;
+    until_complete(&headwater).await?;
+    fs::copy(file("agent3"), file("agent"))?;
+    let id = |name: &str| anyhow::Ok(fs::read_to_string(file(name))?[3..11].to_owned());
+    let (former, present) = (id("agent2")?, id("agent3")?);
+    let is_listed = |keys: &Value| Some(keys.to_string()).filter(|keys| keys.contains(&present));
+    let keys = headwater.until("the new key", &["access", "list"], is_listed).await?;
+    ensure!(!keys.contains(&former) && !keys.contains("supplied-operator"), "{keys}");
+    until_stored(&headwater, source.mark("with the new key").await?).await?;
+
+    let all = headwater
+        .json(&["access", "create", "all", "--agent", "--all-deployments"])
+        .await?;
+    ensure!(all["deployments"] == json!([]), "{}", all["deployments"]);
+
+    // A daemon that has only seen the new cluster key can join.
+    let renewed = fs::read(file("cluster2"))?;
+    fs::write(file("cluster"), &renewed)?;
+    let kept = headwater.node_folder().join("cluster.key");
+    until("the new cluster key", || async {
+        Ok((fs::read(&kept)? == renewed).then_some(()))
+    })
+    .await?;
+    let store = format!("file:{}/store", headwater.node_folder().display());
+    let mut second = env
+        .headwater()?
+        .with_store(&store)
+        .with_env("HEADWATER_CLUSTER_KEY_FILE", &file("cluster2"))
+        .with_env("HEADWATER_CLUSTER_JOIN", &format!("127.0.0.1:{}", headwater.port()));
+    second.start_daemon().await?;
+    let votes = |view: &Value| (view["nodes"][1]["voter"] == true).then_some(());
+    headwater.until("a second voter", &["cluster", "status"], votes).await
 }

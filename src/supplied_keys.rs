@@ -1,0 +1,96 @@
+//! Keys that the user supplies in files, as Kubernetes mounts Secrets. A daemon follows these files while it runs.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use headwater_api::Api;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_config::Settings;
+use headwater_host::Host;
+use headwater_model::KeyRole;
+use headwater_protocol::access::is_whole_key;
+use headwater_protocol::internal::ClusterKey;
+
+use crate::keys;
+
+/// A starting agent waits a few seconds for its key to become valid.
+const READ_EVERY: Duration = Duration::from_millis(500);
+/// The daemons register the same key at the same time, so a fault is reported only when it has lasted this many attempts.
+const QUIET_ATTEMPTS: u32 = 10;
+
+/// The files that the settings of a daemon name.
+pub struct SuppliedKeys {
+    host: Host,
+    files: Vec<(Purpose, PathBuf)>,
+}
+
+enum Purpose {
+    Api(KeyRole),
+    /// The key in use, and the directory of the node, which keeps a copy.
+    Cluster(ClusterKey, PathBuf),
+}
+
+impl SuppliedKeys {
+    /// The files of these settings. `cluster_key` is replaced when its file changes.
+    pub fn of(settings: &Settings, cluster_key: &ClusterKey, host: &Host) -> SuppliedKeys {
+        let api = settings
+            .api_keys
+            .iter()
+            .map(|(role, file)| (Purpose::Api(*role), file.clone()));
+        // A pipe has been read at the start.
+        let cluster = settings.cluster_key.clone().filter(|file| file.is_file());
+        let cluster = cluster.map(|file| (Purpose::Cluster(cluster_key.clone(), settings.dir.clone()), file));
+        SuppliedKeys {
+            host: host.clone(),
+            files: api.chain(cluster).collect(),
+        }
+    }
+
+    /// Takes each key into use, and again whenever its file changes. A file may appear later, and a wrong one stops no backup.
+    pub async fn follow(&self, api: &Api) -> Infallible {
+        let each = self.files.iter().map(async |(purpose, file)| {
+            // A key is registered once, so that a revocation lasts, and so that two daemons with different files do not take turns.
+            let (mut in_use, mut failures) = (None, 0_u32);
+            loop {
+                // A node with the wrong cluster key is never ready.
+                if matches!(purpose, Purpose::Cluster(..)) || api.cluster.ready().is_ok() {
+                    match self.take(api, purpose, file.clone(), &mut in_use).await {
+                        Ok(()) => failures = 0,
+                        Err(failure) => {
+                            failures = failures.saturating_add(1);
+                            if failures == QUIET_ATTEMPTS {
+                                tracing::warn!(file = %file.display(), "this key file is not in use: {failure}");
+                            }
+                        }
+                    }
+                }
+                tokio::time::sleep(READ_EVERY).await;
+            }
+        });
+        futures::future::join_all(each).await;
+        std::future::pending().await
+    }
+
+    async fn take(&self, api: &Api, purpose: &Purpose, file: PathBuf, in_use: &mut Option<String>) -> Outcome {
+        let key = self.host.blocking(move || keys::read(&file)).await?;
+        if in_use.as_ref() == Some(&key) {
+            return Ok(());
+        }
+        match purpose {
+            Purpose::Api(_) if !is_whole_key(&key) => {
+                let message = "it contains no API key; `headwater key new --kind api` creates one";
+                return Err(Failure::new(Exit::Auth, message));
+            }
+            Purpose::Api(role) => api.access.admit(&key, *role, &format!("supplied-{role}")).await?,
+            Purpose::Cluster(shared, dir) => {
+                shared.replace(&key);
+                let (dir, key) = (dir.clone(), key.clone());
+                self.host.blocking(move || keys::keep_of_cluster(&dir, &key)).await?;
+            }
+        }
+        *in_use = Some(key);
+        Ok(())
+    }
+}
