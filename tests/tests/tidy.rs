@@ -18,7 +18,7 @@ const CRATES: [(&str, &[&str]); 26] = [
     ("dbpath", &["model", "oplog", "query"]),
     ("wire", &["model", "host", "oplog", "protocol", "query"]),
     ("config", &["model"]),
-    ("mongo", &["model"]),
+    ("mongo", &["model", "host"]),
     ("store", &["model", "block", "host", "mongo", "protocol"]),
     ("head", &["model", "block", "oplog", "protocol", "store"]),
     (

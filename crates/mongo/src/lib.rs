@@ -11,6 +11,7 @@ mod login;
 pub mod lookalikes;
 mod member;
 pub mod message;
+mod oidc;
 mod options;
 mod password;
 mod pieces;
@@ -125,7 +126,8 @@ impl ConnectionString {
 
 /// Creates the driver's client, which follows any name that a server announces: only [`route::connect`] may use it for a
 /// user's string. An error says which file in the connection string cannot be used, and how to correct it.
-pub fn client(options: ClientOptions) -> Result<Client, String> {
+pub fn client(mut options: ClientOptions) -> Result<Client, String> {
+    oidc::prepare(&mut options, |name| std::env::var(name).ok())?;
     let (ca_file, key_file) = match &options.tls {
         Some(Tls::Enabled(tls)) => (tls.ca_file_path.clone(), tls.cert_key_file_path.clone()),
         _ => (None, None),

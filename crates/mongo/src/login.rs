@@ -3,10 +3,11 @@
 use crate::options::Options;
 use crate::pieces::Login;
 
-const KNOWN: &str = "supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, PLAIN and MONGODB-AWS";
+const KNOWN: &str =
+    "supported mechanisms are SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509, PLAIN, MONGODB-OIDC and MONGODB-AWS";
 const INSTEAD: &str = "create a dedicated backup user, with a password (SCRAM-SHA-256) or a certificate (MONGODB-X509)";
 
-/// The only supported property of a login: the session token that belongs to a temporary AWS key.
+/// The only supported property of a login by AWS: the session token that belongs to a temporary AWS key.
 const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN:";
 
 /// Checks that user, password and mechanism fit together. The mechanism `DEFAULT` is removed, so that server and driver choose.
@@ -15,11 +16,15 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
     let has_password = login.is_some_and(|login| login.password.is_some());
     let mechanism = options.values.get("authmechanism").map(|name| name.to_uppercase());
     let is_aws = mechanism.as_deref() == Some("MONGODB-AWS");
+    let is_oidc = mechanism.as_deref() == Some("MONGODB-OIDC");
     let property = options.values.get("authmechanismproperties");
-    if property.is_some_and(|property| !is_aws || !property.starts_with(SESSION_TOKEN) || property.contains(',')) {
+    if is_oidc {
+        crate::oidc::check(property.map_or("", String::as_str))?;
+    } else if property.is_some_and(|property| !is_aws || !property.starts_with(SESSION_TOKEN) || property.contains(','))
+    {
         options.values.remove("authmechanismproperties");
         options.remarks.push(format!(
-            "authMechanismProperties is ignored: only MONGODB-AWS has a property, {SESSION_TOKEN}TOKEN"
+            "authMechanismProperties is ignored: only MONGODB-OIDC has properties, and MONGODB-AWS one, {SESSION_TOKEN}TOKEN"
         ));
     }
     let source = options.values.get("authsource").map(String::as_str);
@@ -51,10 +56,16 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         Some("GSSAPI") => {
             return Err(format!("authMechanism=GSSAPI (Kerberos) is not supported: {INSTEAD}"));
         }
-        Some("MONGODB-OIDC") => return Err(format!("authMechanism=MONGODB-OIDC is not supported: {INSTEAD}")),
+        Some("MONGODB-OIDC") if has_password => {
+            return Err("authMechanism=MONGODB-OIDC takes no password: it uses the token of the workload".to_owned());
+        }
+        Some("MONGODB-OIDC") if source.is_some_and(|source| source != "$external") => {
+            return Err("authMechanism=MONGODB-OIDC needs authSource=$external, or none".to_owned());
+        }
+        Some("MONGODB-OIDC") => {}
         Some("MONGODB-AWS") if !cfg!(feature = "aws") => {
             return Err(format!(
-                "authMechanism=MONGODB-AWS needs a headwater built with `cargo install --path . --features aws`; or {INSTEAD}"
+                "authMechanism=MONGODB-AWS needs the program of a package or the image, or one built with `cargo install --path . --features aws`; or {INSTEAD}"
             ));
         }
         Some("MONGODB-AWS") if user.is_empty() == has_password => {

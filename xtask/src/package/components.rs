@@ -9,12 +9,19 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::files::{list, output, sha256, write};
-use super::{Build, VERSION};
+use super::{Build, FEATURES, VERSION};
 use crate::chores::workspace;
 
 /// Writes both lists to the documentation, and the SBOM beside the packages too.
 pub(super) fn write_lists(build: &Build, docs: &Path) -> Result<()> {
-    let cargo = |line: &str| output(Command::new("cargo").args(line.split(' ')).current_dir(workspace()));
+    let cargo = |line: &str| {
+        output(
+            Command::new("cargo")
+                .args(line.split(' '))
+                .args(["--features", FEATURES])
+                .current_dir(workspace()),
+        )
+    };
     // The metadata alone would include what only tests and other features use.
     let uses = graph(&cargo(
         "tree --locked --package headwater --edges normal --prefix depth --format |{p}",

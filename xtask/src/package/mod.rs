@@ -18,11 +18,13 @@ use crate::chores::{cargo, target, workspace};
 use files::{copy, output, require, sha256, write};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Users of a package cannot build what it lacks.
+const FEATURES: &str = "aws";
 
 /// The options of `cargo xtask package`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Packages this program instead of building one.
+    /// Packages this program instead of building one. The bill of materials assumes that it has the feature `aws`.
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Compresses quickly rather than well.
@@ -62,7 +64,17 @@ pub fn run(options: Options) -> Result<()> {
     let binary = match options.binary {
         Some(binary) => binary,
         None => {
-            cargo(&["build", "--locked", "--profile", "dist", "--bin", "headwater"]).run()?;
+            cargo(&[
+                "build",
+                "--locked",
+                "--profile",
+                "dist",
+                "--bin",
+                "headwater",
+                "--features",
+                FEATURES,
+            ])
+            .run()?;
             target().join("dist/headwater")
         }
     };

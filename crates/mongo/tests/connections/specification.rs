@@ -6,8 +6,12 @@ use std::path::{Path, PathBuf};
 use headwater_mongo::{ConnectionString, check};
 use serde_json::Value;
 
-/// Authentication mechanisms that are refused although the specification has them.
-const REFUSED: [&str; 2] = ["GSSAPI", "MONGODB-OIDC"];
+/// What is rejected although the specification accepts it, with a word of the reason. A login by OIDC cannot work without its
+/// audience, which the specification drops with a warning if it has a comma.
+const REFUSED: [(&str, &str); 2] = [
+    ("GSSAPI", "GSSAPI"),
+    ("TOKEN_RESOURCE:mongodb://host1%2Chost2", "comma"),
+];
 
 fn files() -> Vec<PathBuf> {
     let specs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/driver-specs");
@@ -27,9 +31,9 @@ async fn every_string_is_judged_as_the_specification_says() {
             let (uri, valid) = (case["uri"].as_str().unwrap(), case["valid"] == true);
             judged += 1;
             let found = check(uri);
-            let refused = REFUSED.iter().find(|name| uri.contains(*name)).filter(|_| valid);
+            let refused = REFUSED.iter().find(|(part, _)| uri.contains(part)).filter(|_| valid);
             let right = match (&found, refused) {
-                (Err(reason), Some(name)) => reason.contains(name),
+                (Err(reason), Some((_, word))) => reason.contains(word),
                 (Ok(remarks), None) => valid && (case["warning"] != true || !remarks.is_empty()),
                 (found, _) => !valid && found.is_err(),
             };
