@@ -269,7 +269,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Daemon(daemon) => on_runtime(daemon.run(global)),
         Command::Agent(agent) => on_runtime(agent.run(global)),
         Command::Deployment(deployment) => ask(global, deployment, deployment::Deployment::run),
-        Command::Apply(apply) => ask(global, apply, apply::Apply::run),
+        Command::Apply(apply) => on_runtime(apply.run(global)),
         Command::Status(status) => ask(global, status, status::Status::run),
         Command::Timeline(timeline) => read(global, store, timeline, timeline::Timeline::run),
         Command::Snapshot(snapshot) => read(global, store, snapshot, snapshot::Snapshot::run),

@@ -27,18 +27,24 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Option<T>, String> {
     if text.lines().map(str::trim).all(is_blank) {
         return Ok(None);
     }
-    serde_saphyr::from_str(&text).map(Some).map_err(|error| {
-        // The lines around the error may contain a password.
-        let fault = without_uris(&error.without_snippet().to_string());
-        let fault = REWORDED.iter().fold(fault, |fault, (from, to)| fault.replace(from, to));
-        let slip = (1..)
-            .zip(text.lines())
-            .find_map(|(number, line)| Some((number, slip(line)?)));
-        match slip {
-            Some((number, advice)) => format!("{fault}; line {number} {advice}"),
-            None => fault,
-        }
-    })
+    // Thousands of deployments may share one anchor. The limits on nodes and events still end a file whose anchors multiply.
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_merge_keys: 50_000, max_nodes: 500_000 },
+    };
+    serde_saphyr::from_str_with_options(&text, options)
+        .map(Some)
+        .map_err(|error| {
+            // The lines around the error may contain a password.
+            let fault = without_uris(&error.without_snippet().to_string());
+            let fault = REWORDED.iter().fold(fault, |fault, (from, to)| fault.replace(from, to));
+            let slip = (1..)
+                .zip(text.lines())
+                .find_map(|(number, line)| Some((number, slip(line)?)));
+            match slip {
+                Some((number, advice)) => format!("{fault}; line {number} {advice}"),
+                None => fault,
+            }
+        })
 }
 
 /// Hides URIs in a message. One that is misplaced becomes a key or another value, which errors quote.

@@ -6,6 +6,7 @@ mod plan;
 mod report;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::path::{Path, PathBuf};
 
@@ -17,9 +18,10 @@ use headwater_host::real::read_text;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, SourceChanged};
 
+use crate::cli::global::Global;
 use crate::cli::{complete, deployment, schedule, typed, uri};
 use crate::output::Format;
-use file::{Origin, Wanted};
+use file::{Origin, Part, Wanted};
 use plan::{Current, Entry, Request};
 use report::Report;
 
@@ -29,7 +31,8 @@ const DEPLOYMENTS: &str = "/api/v1/deployments";
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater apply -f deployments.yaml --dry-run
-  headwater apply -f deployments.yaml\n")]
+  headwater apply -f deployments.yaml
+  headwater apply -f deployments.yaml --watch\n")]
 pub struct Apply {
     /// YAML file with the deployments, as described in docs/guides/apply.md; - for standard input
     #[arg(short, long, value_name = "FILE", value_parser = typed::path())]
@@ -40,15 +43,24 @@ pub struct Apply {
     /// Accept a different source for this deployment: a new initial sync starts, and the snapshots stay
     #[arg(long, value_name = "NAME", add = complete::deployments())]
     new_source: Vec<DeploymentName>,
+    /// Keep running, and apply the file again whenever it or a file that it names has changed
+    #[arg(long, conflicts_with_all = ["dry_run", "new_source"])]
+    watch: bool,
 }
 
 impl Apply {
     /// Runs the command.
-    pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let wanted = self.read()?;
+    pub async fn run(self, global: Global) -> Outcome {
+        match self.watch {
+            true => watch::run(&self, &global).await,
+            false => self.apply(&global.client()?, &self.read()?, global.output).await,
+        }
+    }
+
+    async fn apply(&self, client: &Client, wanted: &[Wanted], format: Format) -> Outcome {
         let mut others: Vec<DeploymentView> = client.get(DEPLOYMENTS).await?;
         let mut entries = Vec::new();
-        for one in &wanted {
+        for one in wanted {
             let current = match others.iter().position(|view| view.name == one.name) {
                 Some(at) => Some(current(client, others.remove(at), one).await?),
                 None => None,
@@ -83,10 +95,22 @@ impl Apply {
             &self.file
         };
         let text = read_text(path).map_err(|e| file_fault("read", path, &e))?;
-        let fetch = |origin: Origin<'_>| match origin {
-            Origin::File(name) => uri::from_file(&self.file.with_file_name(name)).map_err(|failure| failure.message),
+        let fetch = |origin: Origin<'_>, part: Part| match origin {
+            Origin::File(name) => {
+                let read = if part == Part::Uri {
+                    uri::from_file
+                } else {
+                    uri::secret_in_file
+                };
+                read(&self.file.with_file_name(name)).map_err(|failure| failure.message)
+            }
             Origin::Variable(name) => {
-                typed::variable(name).ok_or_else(|| format!("the variable {name} is unset or empty"))
+                let read = if part == Part::Uri {
+                    typed::variable
+                } else {
+                    uri::secret_in_variable
+                };
+                read(name).ok_or_else(|| format!("the variable {name} is unset or empty"))
             }
         };
         let invalid = |fault: String| {

@@ -36,6 +36,7 @@ pub enum Deployment {
     /// Start backing up a deployment
     #[command(before_help = "Examples:
   headwater deployment add shop --uri mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0
+  headwater deployment add shop --uri mongodb://db1,db2/?replicaSet=rs0 --user backup --password-file shop.password
   HEADWATER_SOURCE_URI=mongodb://… headwater deployment add shop --snapshot-interval 1h\n")]
     Add {
         /// Name for the deployment

@@ -26,14 +26,27 @@ pub struct Source {
     /// Read --uri from this file; - for standard input
     #[arg(long, value_name = "FILE")]
     uri_file: Option<PathBuf>,
+    /// MongoDB user, if the connection string has none; without percent-encoding
+    #[arg(long, value_name = "NAME", env = "HEADWATER_SOURCE_USER", value_parser = typed::text)]
+    user: Option<String>,
+    /// Read --user from this file
+    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    user_file: Option<PathBuf>,
+    /// Read the password from this file, without percent-encoding; - for standard input. The variable
+    /// HEADWATER_SOURCE_PASSWORD can hold it instead
+    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    password_file: Option<PathBuf>,
 }
 
 impl Source {
     /// Whether a flag gives it, and not only the variable.
     pub fn is_on_command_line(&self) -> bool {
         // The value cannot tell, since a script may pass the variable to the flag.
-        let is_flag = |argument: &str| argument.split('=').next() == Some("--uri");
-        self.uri_file.is_some() || std::env::args_os().any(|argument| is_flag(&argument.to_string_lossy()))
+        let is_flag = |argument: &str| matches!(argument.split('=').next(), Some("--uri" | "--user"));
+        [&self.uri_file, &self.user_file, &self.password_file]
+            .iter()
+            .any(|file| file.is_some())
+            || std::env::args_os().any(|argument| is_flag(&argument.to_string_lossy()))
     }
 
     /// The connection string with its password.
@@ -44,15 +57,33 @@ impl Source {
         };
         // A file named on the command line counts more than a variable that was set for all commands.
         let is_of_environment = typed::variable(NAMES.variable) == self.uri;
-        match (&self.uri, &self.uri_file) {
-            (Some(_), Some(_)) if !is_of_environment => Err(Failure::new(
-                Exit::Usage,
-                "--uri and --uri-file cannot be used together",
-            )),
-            (_, Some(file)) => NAMES.with_password(from_file(file)?),
-            (uri, None) => NAMES.with_password(uri.clone().unwrap_or_default()),
-        }
+        let uri = match (&self.uri, &self.uri_file) {
+            (Some(_), Some(_)) if !is_of_environment => {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "--uri and --uri-file cannot be used together",
+                ));
+            }
+            (_, Some(file)) => from_file(file)?,
+            (uri, None) => uri.clone().unwrap_or_default(),
+        };
+        let user = self.user_file.as_deref().map(secret_in_file).transpose()?;
+        let password = self.password_file.as_deref().map(secret_in_file).transpose()?;
+        let password = password.or_else(|| secret_in_variable("HEADWATER_SOURCE_PASSWORD"));
+        let whole = headwater_mongo::with_login(&uri, user.as_deref().or(self.user.as_deref()), password.as_deref());
+        NAMES.with_password(whole.map_err(|fault| Failure::new(Exit::Usage, format!("cannot add the login: {fault}")))?)
     }
+}
+
+/// A user or a password in a file, without its line end; `-` is standard input.
+pub fn secret_in_file(path: &Path) -> Outcome<String> {
+    let secret = written::secret(&text_of(path, "read")?).map(str::to_owned);
+    secret.ok_or_else(|| Failure::new(Exit::Usage, format!("{} is empty", path.display())))
+}
+
+/// The same in a variable; `None` if it is unset or empty.
+pub fn secret_in_variable(name: &str) -> Option<String> {
+    written::secret(&std::env::var(name).ok()?).map(str::to_owned)
 }
 
 /// The ways to give a connection string, for error messages.
@@ -106,7 +137,7 @@ impl Names {
 
 /// Reads a connection string from a file; `-` is standard input.
 pub fn from_file(path: &Path) -> Outcome<String> {
-    let text = text_of(path)?;
+    let text = text_of(path, "read the connection string from")?;
     let uri = written::value(&text);
     match uri.starts_with("mongodb") && !uri.contains('\n') {
         true => Ok(uri.to_owned()),
@@ -145,7 +176,7 @@ pub fn target(text: &str) -> Result<Option<Target>, String> {
 pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
     const HELP: &str = "write a line such as sh0=mongodb://USER:PASSWORD@HOST:PORT/ for every member of the cluster";
     let mut targets = Vec::new();
-    let text = text_of(path)?;
+    let text = text_of(path, "read the connection string from")?;
     for (line, text) in text.lines().enumerate() {
         for pair in text.split_whitespace() {
             // The error does not quote the file, which may hold a secret.
@@ -165,15 +196,15 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
     }
 }
 
-/// Reads a file with connection strings; `-` is standard input.
-fn text_of(path: &Path) -> Outcome<String> {
+/// Reads a small file; `-` is standard input. `action` is for the error.
+fn text_of(path: &Path, action: &str) -> Outcome<String> {
     let mut bytes = Vec::new();
     match path.as_os_str() == "-" {
         true => std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_end(&mut bytes),
         false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes)),
     }
     .and_then(|_| written::text(&bytes).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e)))
-    .map_err(|e| file_fault("read the connection string from", path, &e))
+    .map_err(|e| file_fault(action, path, &e))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Connection strings with a user but no password, so that the user must be asked for it.
+//! Connection strings whose user or password comes from elsewhere: a prompt, a file or a variable.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -34,6 +34,27 @@ pub fn with_password(uri: &str, password: &str) -> String {
     }
 }
 
+/// Adds a user and a password as they are written, without percent-encoding. An error shows neither.
+pub fn with_login(uri: &str, user: Option<&str>, password: Option<&str>) -> Result<String, String> {
+    let mut uri = uri.to_owned();
+    if let Some(user) = user {
+        if pieces::split(&uri)?.login.is_some() {
+            return Err("the connection string has a user already: remove one of the two".to_owned());
+        }
+        uri = uri.replacen(
+            "://",
+            &format!("://{}@", utf8_percent_encode(user, NON_ALPHANUMERIC)),
+            1,
+        );
+    }
+    let Some(password) = password else { return Ok(uri) };
+    match pieces::split(&uri)?.login.map(|login| login.password) {
+        Some(None) => Ok(with_password(&uri, password)),
+        Some(Some(_)) => Err("the connection string has a password already: remove one of the two".to_owned()),
+        None => Err("there is a password, but no user: name the user too".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +85,28 @@ mod tests {
                 ("ann", Some("p@s:s/w?r%d#"))
             );
             assert_eq!(lacks_password(&whole), None);
+        }
+    }
+
+    #[test]
+    fn a_login_is_added_as_it_was_written_and_never_twice() {
+        let whole = with_login("mongodb://h/?appName=me@home", Some("a@b:c"), Some(" p%40/ ")).unwrap();
+        let login = pieces::split(&whole).unwrap().login.unwrap();
+        assert_eq!(
+            (login.user.as_str(), login.password.as_deref()),
+            ("a@b:c", Some(" p%40/ "))
+        );
+        assert_eq!(
+            with_login("mongodb://ann@h", None, Some("pw")).unwrap(),
+            "mongodb://ann:pw@h"
+        );
+        for (uri, user, cause) in [
+            ("mongodb://ann@h", Some("bob"), "a user already"),
+            ("mongodb://ann:hush@h", None, "a password already"),
+            ("mongodb://h", None, "no user"),
+        ] {
+            let fault = with_login(uri, user, Some("hush")).unwrap_err();
+            assert!(fault.contains(cause) && !fault.contains("hush"), "{fault}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Parses and checks the file of `apply`, so that a mistake shows before the first request.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use headwater_config::quantity::{days, hours, months, weeks, years};
 use headwater_config::settings::on_or_off;
@@ -8,11 +9,13 @@ use headwater_config::yaml::{self, Scalar};
 use headwater_model::pattern::Pattern;
 use headwater_model::{DeploymentName, NamespaceFilter, redact, written};
 use headwater_protocol::retention::ScheduleChange;
-use serde::Deserialize;
+use serde::de::{Error, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use crate::cli::{deployment, schedule};
 
 /// A deployment as the file describes it. It has no `Debug`, since `uri` holds the password.
+#[derive(PartialEq)]
 pub struct Wanted {
     pub name: DeploymentName,
     pub uri: String,
@@ -21,18 +24,51 @@ pub struct Wanted {
     pub schedule: ScheduleChange,
 }
 
-/// Where a connection string is kept.
+/// Where a value is kept.
 pub enum Origin<'a> {
     File(&'a str),
     Variable(&'a str),
 }
 
-type Fetch<'a> = &'a dyn Fn(Origin<'_>) -> Result<String, String>;
+/// What is kept there. Blanks and quotes belong to a user or a password, but not to a connection string.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Uri,
+    Login,
+}
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+type Fetch<'a> = &'a dyn Fn(Origin<'_>, Part) -> Result<String, String>;
+
+/// Keys that begin with `x-` are ignored, as in Compose files: they hold the anchors that deployments share.
 struct File {
     deployments: BTreeMap<String, Deployment>,
+}
+
+impl<'de> Deserialize<'de> for File {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(File {
+            deployments: BTreeMap::new(),
+        })
+    }
+}
+
+impl<'de> Visitor<'de> for File {
+    type Value = File;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the key `deployments`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<File, A::Error> {
+        while let Some(key) = entries.next_key::<String>()? {
+            match key.as_str() {
+                "deployments" => self.deployments = entries.next_value()?,
+                _ if key.starts_with("x-") => _ = entries.next_value::<IgnoredAny>()?,
+                _ => return Err(A::Error::unknown_field(&key, &["deployments"])),
+            }
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -41,6 +77,11 @@ struct Deployment {
     uri: Scalar,
     uri_file: Scalar,
     uri_env: Scalar,
+    user: Scalar,
+    user_file: Scalar,
+    user_env: Scalar,
+    password_file: Scalar,
+    password_env: Scalar,
     encrypt: Scalar,
     schedule: Schedule,
     retention: Retention,
@@ -112,32 +153,61 @@ pub fn parse(text: &str, fetch: Fetch<'_>) -> Result<Vec<Wanted>, String> {
     Ok(wanted.into_values().collect())
 }
 
+/// The value of `key`, which is in the file itself, or in what `keyFile` or `keyEnv` names.
+fn one_of(
+    key: &str,
+    inline: Option<String>,
+    [file, variable]: [&Scalar; 2],
+    part: Part,
+    fetch: Fetch<'_>,
+) -> Result<Option<String>, String> {
+    let from = |name: &str, origin: Origin<'_>| match name.contains("://") || name.starts_with('$') {
+        true => Err("write only the name of the file or variable that holds the value".to_owned()),
+        false => fetch(origin, part),
+    };
+    let given = [
+        inline,
+        file.get(&format!("{key}File"), |name| from(name, Origin::File(name)))?,
+        variable.get(&format!("{key}Env"), |name| from(name, Origin::Variable(name)))?,
+    ];
+    let mut given = given.into_iter().flatten();
+    match (given.next(), given.next()) {
+        (value, None) => Ok(value),
+        _ => Err(format!("set exactly one of the keys that give the {key}")),
+    }
+}
+
 impl Deployment {
     fn uri(&self, fetch: Fetch<'_>) -> Result<String, String> {
         let inline = |uri: &str| match redact::has_secret(uri) {
-            true => Err("a password does not belong in this file; use uriFile or uriEnv".to_owned()),
+            true => Err(
+                "a password does not belong in this file; use passwordFile, passwordEnv, uriFile or uriEnv".to_owned(),
+            ),
             false if uri.starts_with('$') || uri.contains("${") => {
                 Err("variables are not expanded; use uriEnv".to_owned())
             }
             false => Ok(uri.to_owned()),
         };
-        let from = |name: &str, origin: Origin<'_>| match name.contains("://") || name.starts_with('$') {
-            true => Err("write only the name of the file or variable that holds the connection string".to_owned()),
-            false => fetch(origin),
-        };
-        let given = [
+        let uri = one_of(
+            "uri",
             self.uri.get("uri", inline)?,
-            self.uri_file.get("uriFile", |name| from(name, Origin::File(name)))?,
-            self.uri_env.get("uriEnv", |name| from(name, Origin::Variable(name)))?,
-        ];
-        let mut given = given.into_iter().flatten();
-        let (Some(uri), None) = (given.next(), given.next()) else {
-            return Err("set exactly one of uri, uriFile and uriEnv".to_owned());
-        };
+            [&self.uri_file, &self.uri_env],
+            Part::Uri,
+            fetch,
+        )?;
+        let uri = uri.ok_or("set exactly one of uri, uriFile and uriEnv")?;
+        let user = self.user.get("user", |user| Ok(user.to_owned()))?;
+        let user = one_of("user", user, [&self.user_file, &self.user_env], Part::Login, fetch)?;
+        let password = one_of(
+            "password",
+            None,
+            [&self.password_file, &self.password_env],
+            Part::Login,
+            fetch,
+        )?;
+        let uri = headwater_mongo::with_login(&uri, user.as_deref(), password.as_deref())?;
         if headwater_mongo::lacks_password(&uri).is_some() {
-            return Err(
-                "the connection string has a user but no password; put all of it in uriFile or uriEnv".to_owned(),
-            );
+            return Err("the connection string has a user but no password; set passwordFile or passwordEnv".to_owned());
         }
         headwater_mongo::check(&uri).map_err(|fault| format!("the connection string is invalid: {fault}"))?;
         Ok(uri)

@@ -5,7 +5,10 @@ use super::plan::Action;
 use super::*;
 
 fn parse(text: &str) -> Result<Vec<Wanted>, String> {
-    file::parse(text, &|_| Ok("mongodb://backup:hush@db1/?replicaSet=rs0".to_owned()))
+    file::parse(text, &|_, part| match part {
+        Part::Uri => Ok("mongodb://backup:hush@db1/?replicaSet=rs0".to_owned()),
+        Part::Login => Ok("hush/@".to_owned()),
+    })
 }
 
 fn shop(keys: &str) -> Result<Wanted, String> {
@@ -62,6 +65,14 @@ fn a_mistake_is_named_without_the_secret() {
         ("uriEnv: A, uriFile: b", "exactly one of"),
         ("uri: 'mongodb://u:hush@h'", "uri at line 2: a password"),
         ("uri: 'mongodb://u@h'", "no password"),
+        ("uri: 'mongodb://h', user: u", "no password"),
+        ("uri: 'mongodb://h', passwordFile: p", "no user"),
+        ("uri: 'mongodb://h', user: u, password: hush", "unknown field"),
+        (
+            "uri: 'mongodb://u@h', passwordFile: p, passwordEnv: P",
+            "exactly one of",
+        ),
+        ("uriEnv: A, userFile: u", "a user already"),
         ("uri: 'u:hush@h'", "is invalid"),
         ("uri: '${URI}'", "not expanded"),
         ("uriFile: 'mongodb://u:hush@h'", "only the name"),
@@ -140,4 +151,36 @@ fn a_shorter_window_over_backups_and_other_encryption_are_conflicts() {
     current.schedule.snapshots.clear();
     assert_eq!(exit("uriEnv: A, retention: {window: 1h}", &current), Ok(()));
     assert_eq!(exit("uriEnv: A, encrypt: true", &existing(|_| {})), Err(Exit::Conflict));
+}
+
+#[test]
+fn user_and_password_can_come_apart_from_the_connection_string() {
+    let uri = |keys: &str| shop(&format!("uri: 'mongodb://h/', {keys}")).unwrap().uri;
+    assert_eq!(uri("user: ann, passwordEnv: P"), "mongodb://ann:hush%2F%40@h/");
+    assert_eq!(
+        uri("userFile: u, passwordFile: p"),
+        "mongodb://hush%2F%40:hush%2F%40@h/"
+    );
+}
+
+#[test]
+fn all_deployments_can_share_anchors() {
+    let shared = "x-tiers: &tiers {daily: 14d, weekly: 8w, yearly: 7}\n\
+                  x-usual: &usual {user: backup, passwordFile: p, schedule: {interval: 1h}, filter: {exclude: [a.b]}}\n";
+    let count = headwater_model::limits::DEPLOYMENTS_MAX;
+    let each = (0..count).map(|n| format!("  d{n}: {{<<: *usual, uri: 'mongodb://db{n}/', retention: *tiers}}\n"));
+    let wanted = parse(&format!("{shared}deployments:\n{}", each.collect::<String>())).unwrap();
+    assert_eq!(wanted.len(), count);
+    let is_whole = |one: &Wanted| {
+        one.schedule.interval_seconds == Some(3600) && one.schedule.yearly_snapshot_retention_years == Some(7)
+    };
+    assert!(wanted.iter().all(is_whole));
+    assert!(parse("deployment: {}").err().unwrap().contains("unknown field"));
+    // Anchors that multiply each other are still rejected.
+    let levels = (1..12).map(|n| format!("x-{n}: &a{n} [{}]\n", format!("*a{},", n - 1).repeat(9)));
+    let exploding = format!(
+        "x-0: &a0 [a]\n{}deployments: {{d: {{uriEnv: A}}}}",
+        levels.collect::<String>()
+    );
+    assert!(parse(&exploding).is_err());
 }

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::verification::until_stored;
-use headwater_tests::{Headwater, TestEnvironment};
+use headwater_tests::{Headwater, Process, TestEnvironment, until};
 use serde_json::{Value, json};
 
 use super::{SECRET, back_up, private_file, with_master_keys};
@@ -77,10 +77,50 @@ async fn a_file_is_applied_repeatably_and_deletes_nothing() -> Result<()> {
     private_file(headwater.folder(), "uri", &login(&password))?;
     let report = apply(&headwater, &shorter, &[], 5).await?;
     ensure!(of_both(&report, "applied") == json!([false, true]), "{report}");
-    let rotate = doc! { "updateUser": "backup", "pwd": password };
+    let rotate = doc! { "updateUser": "backup", "pwd": &password };
     source.client().database("admin").run_command(rotate).await?;
     apply(&headwater, &shorter, &[], 0).await?;
     headwater.agent()?.stop().await?;
     headwater.start_agent().await?;
-    until_stored(&headwater, source.mark("with the new password").await?).await
+    until_stored(&headwater, source.mark("with the new password").await?).await?;
+
+    // A watching command sends a password from its own file when that changes, and again until the database has it too.
+    let folder = headwater.folder().to_owned();
+    let login = format!(
+        "deployments: {{default: {{uri: '{}', user: backup, passwordFile: password}}}}",
+        source.uri()
+    );
+    private_file(&folder, "password", &format!("{password}\n"))?;
+    let mut command = headwater.command(["apply", "--watch", "-f", &private_file(&folder, "apply.yaml", &login)?]);
+    let log = std::fs::File::create(folder.join("watch"))?;
+    let mut watching = Process::start("apply --watch", command.stdout(log.try_clone()?).stderr(log))?;
+    let printed = async |what: &str, count: usize| {
+        let log = || std::fs::read_to_string(folder.join("watch"));
+        until(what, || async {
+            Ok((log()?.matches(what).count() >= count).then_some(()))
+        })
+        .await
+    };
+    printed("default: unchanged", 1).await?;
+    let password = format!("{SECRET} @/:%3");
+    let file = private_file(&folder, "password", &format!("{password}\r\n"))?;
+    printed("trying again", 1).await?;
+    let rotate = doc! { "updateUser": "backup", "pwd": password };
+    source.client().database("admin").run_command(rotate).await?;
+    printed("default: unchanged", 2).await?;
+    ensure!(watching.stop().await?.success());
+    headwater.agent()?.stop().await?;
+    headwater.start_agent().await?;
+    until_stored(&headwater, source.mark("with the third password").await?).await?;
+    let add = [
+        "deployment",
+        "add",
+        "default",
+        "--uri",
+        &source.uri(),
+        "--user=backup",
+        "--password-file",
+        &file,
+    ];
+    headwater.json(&add).await.map(drop)
 }
