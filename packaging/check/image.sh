@@ -28,3 +28,9 @@ eventually headwater status
 headwater deployment add default --uri "$SOURCE"
 restore
 headwater doctor
+
+# Without a daemon, a restore needs temporary files of its own. The store's catalog lags the daemon by a moment.
+from_store=(restore default --store file:/var/lib/headwater/store --at latest --to-dir /var/lib/headwater/dump)
+eventually headwater "${from_store[@]}" --dry-run
+headwater "${from_store[@]}" --yes
+[ -n "$(find "$root/var/lib/headwater/dump" -name '*.bson' -size +0)" ]

@@ -10,7 +10,7 @@ use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_protocol::admin::RestoreView;
-use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode};
+use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;
 
 use crate::cli::progress::Progress;
@@ -146,7 +146,7 @@ impl Writing {
                 Ok(Writing::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
-                    _partial: Partial::of(path),
+                    _partial: Partial(partial_of(path)),
                 })
             }
         }
@@ -247,14 +247,6 @@ impl Drop for TempFile {
 
 /// The temporary directory of an extraction. Whatever is left of it at the end is removed.
 struct Partial(PathBuf);
-
-impl Partial {
-    fn of(target: &Path) -> Self {
-        let mut name = target.file_name().unwrap_or_default().to_owned();
-        name.push(".partial");
-        Partial(target.with_file_name(name))
-    }
-}
 
 impl Drop for Partial {
     fn drop(&mut self) {

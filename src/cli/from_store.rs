@@ -70,7 +70,10 @@ impl Wanted {
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let scratch = scratch.map_err(|e| file_fault("create a directory in", &std::env::temp_dir(), &e))?;
+        let scratch = scratch.map_err(|e| {
+            file_fault("create a directory in", &std::env::temp_dir(), &e)
+                .help("set TMPDIR to a writable directory for temporary files")
+        })?;
         let (api, server) = Api::reading(self.open(format, scratch.path()).await?);
         let key = keys::new_api_key();
         api.access.admit(&key, KeyRole::Admin, "command").await?;

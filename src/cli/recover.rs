@@ -8,7 +8,6 @@ use headwater_backup::recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_config::{Settings, keys as settings_keys};
-use headwater_protocol::redact;
 use headwater_store::backend::open::Access;
 use headwater_store::markers::KNOCK_ANSWERED_WITHIN;
 use serde::Serialize;
@@ -18,7 +17,7 @@ use crate::cli::past::quoted;
 use crate::cli::{daemon, typed};
 use crate::output::{Format, table};
 use crate::recover::{self, Recovery};
-use crate::{confirm, keys, logging, owner};
+use crate::{confirm, keys, logging, node, owner};
 
 /// Disaster recovery: begin a new cluster from the storage alone, after every daemon was lost.
 ///
@@ -130,10 +129,54 @@ impl Recover {
         keys::keep_of_cluster(&settings.dir, &cluster_key)?;
         print_report(format, &plan.report, Some((&begun.cluster, settings.dir.as_path())))?;
         if format == Format::Table {
-            eprintln!("{}", self.next(&settings, &plan.report));
+            eprintln!("{}", next(&self.daemon_command(), &settings, &plan.report));
         }
         completeness(&plan.report)
     }
+
+    /// The command that starts a daemon with the settings of this recovery.
+    fn daemon_command(&self) -> String {
+        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let flags = [
+            ("--config", text(&self.config)),
+            ("--dir", text(&self.dir)),
+            ("--listen", self.listen.clone()),
+            ("--store", self.store.as_deref().map(masked)),
+            ("--master-key-file", text(&self.master_key_file)),
+        ];
+        let given = flags
+            .iter()
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
+        format!("headwater daemon{}", given.collect::<String>())
+    }
+}
+
+/// The URI of a store with all its options, and `***` for each login and secret.
+fn masked(uri: &str) -> String {
+    let Some((scheme, rest)) = uri.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
+        return uri.to_owned();
+    };
+    let without_login = |text: &str| {
+        text.rsplit_once('@')
+            .map_or(text.to_owned(), |(_, host)| format!("***@{host}"))
+    };
+    let (address, options) = rest.split_once('?').unwrap_or((rest, ""));
+    let options = options
+        .split('&')
+        .filter_map(|option| option.split_once('='))
+        .map(|(name, value)| {
+            let lower = name.to_lowercase();
+            match lower.ends_with("password") || lower == "authmechanismproperties" {
+                true => format!("{name}=***"),
+                false => format!("{name}={}", without_login(value)),
+            }
+        });
+    let shown = format!(
+        "{scheme}://{}?{}",
+        without_login(address),
+        Vec::from_iter(options).join("&")
+    );
+    shown.trim_end_matches('?').to_owned()
 }
 
 fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>) -> Outcome {
@@ -235,67 +278,66 @@ fn set_row(set: &SetReport) -> Vec<String> {
     ]
 }
 
-impl Recover {
-    /// The commands that start the new cluster. The daemon gets the options of this command, and finds the rest where this did.
-    fn next(&self, settings: &Settings, report: &Report) -> String {
-        let (dir, path) = (&settings.dir, |path: &Path| path.display().to_string());
-        let line = |command: &str, options: &[(&str, Option<String>)]| {
-            let given = options
-                .iter()
-                .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
-            format!("  headwater {command}{}", given.collect::<String>())
-        };
-        let store = self.store.as_deref().map(|store| {
-            if store.contains('@') || store.to_lowercase().contains("password=") {
-                redact::text(store)
-            } else {
-                store.to_owned()
-            }
-        });
-        let has_secret = store != self.store;
-        let daemon = line(
-            "daemon",
-            &[
-                ("--config", self.config.as_deref().map(path)),
-                ("--dir", Some(path(dir))),
-                ("--listen", Some(settings.listen.to_string())),
-                ("--store", store),
-                ("--master-key-file", self.master_key_file.as_deref().map(path)),
-            ],
+fn next(daemon: &str, settings: &Settings, report: &Report) -> String {
+    let (dir, address) = (&settings.dir, node::advertised(settings));
+    let path = |path: &Path| quoted(&path.display().to_string());
+    let service = match settings.tls.as_ref().map(|tls| &tls.ca) {
+        Some(Some(ca_file)) => format!("https://{address} --ca-file {}", path(ca_file)),
+        Some(None) => format!("https://{address}"),
+        None => format!("http://{address}"),
+    };
+    let secrets = if daemon.contains("***") {
+        "Put the store's secrets in the place of ***.\n"
+    } else {
+        ""
+    };
+    let mut out = format!(
+        "\nThe new cluster is created. next:\n  {daemon}\n  headwater agent --service {service} --key-file {agent}\n\
+         {secrets}Keys are new: {admin} for you, {agent} for agents, {cluster} for the daemons that join.",
+        agent = path(&keys::agent_file(dir)),
+        admin = keys::admin_file(dir).display(),
+        cluster = keys::cluster_file(dir).display(),
+    );
+    for deployment in report.deployments.iter().filter(|deployment| deployment.needs_source) {
+        out += &format!(
+            "\nThe store keeps no passwords: HEADWATER_SOURCE_URI=mongodb://… headwater deployment add {}",
+            deployment.name
         );
-        let scheme = if settings.tls.is_some() { "https" } else { "http" };
-        let address = if settings.listen.ip().is_unspecified() {
-            format!("localhost:{}", settings.listen.port())
-        } else {
-            settings.listen.to_string()
-        };
-        let agent = line(
-            "agent",
-            &[
-                ("--service", Some(format!("{scheme}://{address}"))),
-                ("--key-file", Some(path(&keys::agent_file(dir)))),
-                (
-                    "--ca-file",
-                    settings.tls.as_ref().and_then(|tls| tls.ca.as_deref()).map(path),
-                ),
-            ],
-        );
-        let mut out = format!(
-            "\nThe new cluster is created. next:\n{daemon}\n{agent}\n\
-         Keys are new: {} for you, {} for agents, {} for the daemons that join.",
-            keys::admin_file(dir).display(),
-            keys::agent_file(dir).display(),
-            keys::cluster_file(dir).display(),
-        );
-        if has_secret {
-            out += "\nReplace *** with the credentials of the store.";
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        recover: Recover,
+    }
+
+    #[test]
+    fn the_next_command_has_the_flags_of_the_recovery_without_their_secrets() {
+        for (flags, repeated) in [
+            ("--config d.yaml --dir new --yes", "--config d.yaml --dir new"),
+            (
+                "--store s3://b/p?endpoint=http://minio:9000&credentialsFile=c --master-key-file k",
+                "--store 's3://b/p?endpoint=http://minio:9000&credentialsFile=c' --master-key-file k",
+            ),
+            (
+                "--store s3://id:hush@b/p?proxy=http://u:hush@p:1",
+                "--store 's3://***@b/p?proxy=***@p:1'",
+            ),
+            (
+                "--store mongodb://h/d?tlsCertificateKeyFilePassword=hush&passwordFile=f",
+                "--store 'mongodb://h/d?tlsCertificateKeyFilePassword=***&passwordFile=f'",
+            ),
+        ] {
+            let line = Line::parse_from(format!("recover {flags}").split(' '));
+            assert_eq!(line.recover.daemon_command(), format!("headwater daemon {repeated}"));
         }
-        for deployment in report.deployments.iter().filter(|deployment| deployment.needs_source) {
-            out += &format!(
-                "\nThe store keeps no passwords: HEADWATER_SOURCE_URI=mongodb://… headwater deployment add {}",
-                deployment.name
-            );
-        }
-        out
     }
 }

@@ -38,7 +38,13 @@ pub(super) fn make(build: &Build) -> Result<()> {
             "User": format!("{USER}:{USER}"),
             "Entrypoint": ["/usr/bin/headwater"],
             "Cmd": ["daemon"],
-            "Env": ["PATH=/usr/bin", "HEADWATER_NET_LISTEN=0.0.0.0:7480", "HEADWATER_KEY_FILE=/var/lib/headwater/admin.key"],
+            "Env": [
+                "PATH=/usr/bin",
+                // The root is read-only, and has no /tmp.
+                "TMPDIR=/var/lib/headwater",
+                "HEADWATER_NET_LISTEN=0.0.0.0:7480",
+                "HEADWATER_KEY_FILE=/var/lib/headwater/admin.key",
+            ],
             "WorkingDir": "/var/lib/headwater",
             "ExposedPorts": { "7480/tcp": {} },
             "Volumes": { "/var/lib/headwater": {} },

@@ -1,5 +1,6 @@
 //! Writes a dump directory. All files are first written to `<root>.partial`, which is renamed to `<root>` once they are durable:
-//! a directory with that name is always complete.
+//! a directory with that name is always complete. A volume cannot be renamed, so its files are moved up from
+//! `dump.partial` within it, which stays until the last one has arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -86,13 +87,27 @@ pub fn check_root(root: &Path) -> Result<(), DirectoryFault> {
     if !there.is_dir() {
         return Err(DirectoryFault::Exists(root.to_owned()));
     }
-    if std::fs::read_dir(root).map_err(io(root))?.next().is_some() {
-        return Err(DirectoryFault::Exists(root.to_owned()));
+    let mut entries = std::fs::read_dir(root).map_err(io(root))?;
+    match entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
+        true => Ok(()),
+        false => Err(DirectoryFault::Exists(root.to_owned())),
     }
-    match std::fs::metadata(parent(root)) {
-        Ok(parent) if parent.dev() != there.dev() => Err(fixed("a mount point")),
-        _ => Ok(()),
+}
+
+/// A new file system has this directory.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// Where the files are until the dump is complete.
+pub fn partial_of(root: &Path) -> PathBuf {
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    let is_mount_point = device(root).is_some_and(|own| Some(own) != device(parent(root)));
+    if is_mount_point || root.join(LOST_AND_FOUND).exists() {
+        // No database has a dot in its name.
+        return root.join("dump.partial");
     }
+    let mut name = root.file_name().unwrap_or_default().to_owned();
+    name.push(".partial");
+    root.with_file_name(name)
 }
 
 fn parent(path: &Path) -> &Path {
@@ -116,9 +131,7 @@ impl DirectoryWriter {
     /// Creates the partial directory, if [`check_root`] allows it.
     pub async fn create(root: &Path) -> Result<Self, DirectoryFault> {
         check_root(root)?;
-        let mut name = root.file_name().unwrap_or_default().to_owned();
-        name.push(".partial");
-        let partial = root.with_file_name(name);
+        let partial = partial_of(root);
         fs::create_dir_all(parent(&partial))
             .await
             .map_err(io(parent(&partial)))?;
@@ -179,6 +192,16 @@ impl DirectoryWriter {
             }
         }
         sync_directory(&self.partial).await?;
+        if self.partial.starts_with(&self.root) {
+            let mut entries = fs::read_dir(&self.partial).await.map_err(io(&self.partial))?;
+            while let Some(entry) = entries.next_entry().await.map_err(io(&self.partial))? {
+                let to = self.root.join(entry.file_name());
+                fs::rename(entry.path(), &to).await.map_err(io(&to))?;
+            }
+            sync_directory(&self.root).await?;
+            fs::remove_dir(&self.partial).await.map_err(io(&self.partial))?;
+            return sync_directory(&self.root).await;
+        }
         fs::rename(&self.partial, &self.root).await.map_err(io(&self.root))?;
         sync_directory(parent(&self.root)).await
     }

@@ -27,7 +27,7 @@ mod writer;
 use headwater_model::Namespace;
 
 pub use archive::{Entry, EntryType};
-pub use directory::{DirectoryFault, DirectoryWriter, check_root, file_mode};
+pub use directory::{DirectoryFault, DirectoryWriter, check_root, file_mode, partial_of};
 pub use expressible::expressible;
 pub use file_name::file_name;
 pub use parser::{ArchiveFault, ArchiveParser, Event};

@@ -371,3 +371,21 @@ fn two_collections_never_have_the_same_file() {
         assert!(people.to_string().contains("--ns-rename"), "{people}");
     });
 }
+
+#[test]
+fn a_new_volume_takes_a_dump() {
+    let volume = tempfile::tempdir().unwrap();
+    std::fs::create_dir(volume.path().join("lost+found")).unwrap();
+    let held = InMemoryCollections::default().with(collection("d.c", doc! {}), vec![raw(doc! { "_id": 1 })]);
+    let chosen = choose_all(&held, Vec::new());
+    let bytes = written(held, chosen).unwrap();
+    let extract = async {
+        let mut extraction = ArchiveToDirectory::create(volume.path()).await?;
+        extraction.write(&bytes).await?;
+        assert!(!volume.path().join("d").exists(), "it must not look complete");
+        extraction.finish().await
+    };
+    run(extract).unwrap();
+    assert!(volume.path().join("d/c.bson").is_file() && !volume.path().join("dump.partial").exists());
+    assert!(check_root(volume.path()).is_err());
+}
