@@ -17,7 +17,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: agent}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: agent}
+      labels: {"app.kubernetes.io/component":"agent","app.kubernetes.io/name":"headwater"}
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false

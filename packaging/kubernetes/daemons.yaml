@@ -5,6 +5,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: headwater
+  annotations: {"headwater/storage":"20Gi"}
 spec:
   serviceName: headwater-nodes
   replicas: 3
@@ -17,11 +18,11 @@ spec:
     matchLabels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: headwater, app.kubernetes.io/component: daemon}
+      labels: {"app.kubernetes.io/component":"daemon","app.kubernetes.io/name":"headwater"}
       annotations:
-        prometheus.io/scrape: "true"
         prometheus.io/port: "7480"
         prometheus.io/scheme: http
+        prometheus.io/scrape: "true"
     spec:
       # The hand-over takes up to 5 s for each replica set, and open requests get 10 s.
       terminationGracePeriodSeconds: 90
@@ -68,6 +69,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: HEADWATER_ACCESS_AGENT_KEY_FILE, value: /run/headwater/keys/agent.key}
             # For commands that are run by `kubectl exec`.
             - {name: HEADWATER_KEY_FILE, value: /var/lib/headwater/node/admin.key}
           ports:
@@ -91,9 +93,16 @@ spec:
           volumeMounts:
             - {name: state, mountPath: /var/lib/headwater}
             - {name: secrets, mountPath: /etc/headwater, readOnly: true}
+            - {name: api-keys, mountPath: /run/headwater/keys, readOnly: true}
       volumes:
         - name: secrets
           secret: {secretName: headwater, defaultMode: 288} # 0440
+        # The daemons register these keys. They start without them, since `headwater access create` can make them afterwards.
+        - name: api-keys
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret: {name: headwater-agent, optional: true, items: [{key: agent.key, path: agent.key}]}
   volumeClaimTemplates:
     - metadata:
         name: state

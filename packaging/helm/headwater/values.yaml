@@ -1,10 +1,16 @@
 # NAME is the name of the release, with "-headwater" appended unless it contains "headwater".
 # Helm stores values in the clear, so the chart takes every secret from a Secret that you create.
+# Keys that begin with `x-` are ignored, so they can hold YAML anchors.
 
 image:
   repository: headwater
   tag: ""                   # default: the version of the chart
+  digest: ""                # such as sha256:…; it replaces the tag
+  pullPolicy: ""            # default: that of Kubernetes
   pullSecrets: []           # such as [{name: registry}]
+
+commonLabels: {}            # for all objects and pods
+commonAnnotations: {}       # for all objects
 
 # The Secret that the daemons mount at /etc/headwater; default: NAME. It holds cluster.key, master.keys for encryption,
 # and the files that the URIs of stores name.
@@ -28,8 +34,20 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt turns TLS on. The certificate must name NAME and every NAME-N.NAME-nodes.
   existingSecret: ""
 
+admin:
+  existingSecret: ""        # holds admin.key, your key for the console and for commands; optional
+
+service:
+  type: ""                  # default: ClusterIP. Callers from outside also need an entry in networkPolicy.from
+  annotations: {}
+  loadBalancerSourceRanges: []
+  ipFamilyPolicy: ""
+  ipFamilies: []
+
 daemons:
   replicas: 3
+  allowScaleDown: false     # confirms that `headwater cluster remove` has removed the daemons that leave
+  ipv6: false               # listen on IPv6 as well as IPv4
   # Enough for about 2 TiB of data.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -39,41 +57,57 @@ daemons:
     className: ""           # default: that of the cluster
   # The recovery Job gets these too.
   serviceAccountName: ""
+  automountServiceAccountToken: false   # true for a login by OIDC with ENVIRONMENT:k8s
   env: []                   # for secret settings, such as HEADWATER_ALERTS_SLACK from a secretKeyRef
   volumes: []
   volumeMounts: []
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
   affinity: {}
 
 agents:
   replicas: 2               # one works for each source, and one stands by; 0 if the agents run elsewhere
-  existingSecret: ""        # holds agent.key; default: NAME-agent
+  existingSecret: ""        # holds agent.key, which covers all deployments; default: NAME-agent
   args: []                  # such as [--limit-rate=50MB]
   resources:
     requests: {cpu: 250m, memory: 384Mi}
     limits: {memory: 1Gi}
   serviceAccountName: ""
+  automountServiceAccountToken: false   # true for a login by OIDC with ENVIRONMENT:k8s
   env: []
   volumes: []               # for the certificates that connection strings name
   volumeMounts: []
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
   affinity: {}
 
-# As in the file of `headwater apply`, with uriSecret in the place of uriFile and uriEnv. A Job applies them at every
-# install and upgrade.
+# As in the file of `headwater apply`, with uriSecret, userSecret and passwordSecret in the place of files and variables.
+# A Job applies them at every install and upgrade. A key that is left out keeps its value, also in a rollback.
 deployments: {}
 #  shop:
-#    uriSecret: {name: shop-backup, key: uri}
+#    uri: mongodb://db1,db2,db3/?replicaSet=rs0
+#    user: backup
+#    passwordSecret: {name: shop-backup, key: password}
+#    filter: {}
 #    schedule: {interval: 1h}
 #    retention: {daily: 14d, window: 48h}
 
 apply:
   existingSecret: ""        # holds operator.key; default: NAME-apply
+  watch: true               # a small pod applies the deployments again when one of their Secrets changes
+  serviceAccountName: ""
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 256Mi}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
   affinity: {}

@@ -11,7 +11,7 @@ use super::{Build, VERSION, components, source};
 use crate::chores::workspace;
 
 /// Files of `packaging/`, and where they are installed.
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 9] = [
     ("daemon.yaml", "etc/headwater/daemon.yaml"),
     ("agent.env", "etc/headwater/agent.env"),
     ("systemd/headwater.service", "usr/lib/systemd/system/headwater.service"),
@@ -22,6 +22,7 @@ const FILES: [(&str, &str); 8] = [
     ("systemd/sysusers.conf", "usr/lib/sysusers.d/headwater.conf"),
     ("helm/headwater", "usr/share/headwater/helm/headwater"),
     ("kubernetes", "usr/share/headwater/kubernetes"),
+    ("compose", "usr/share/headwater/compose"),
     ("monitoring", "usr/share/headwater/monitoring"),
 ];
 

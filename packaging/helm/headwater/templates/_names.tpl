@@ -10,6 +10,17 @@
 {app.kubernetes.io/name: {{ include "headwater.name" (first .) }}, app.kubernetes.io/component: {{ last . }}}
 {{- end }}
 
+{{- /* Labels and annotations of an object. Takes the root, its own labels as YAML, and its own annotations. */ -}}
+{{- define "headwater.metadata" -}}
+{{- $root := first . }}
+{{- with merge (index . 1 | fromYaml) ($root.Values.commonLabels | default dict) }}
+  labels: {{ toJson . }}
+{{- end }}
+{{- with merge (dict) (last .) ($root.Values.commonAnnotations | default dict) }}
+  annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- /* A Job cannot be changed or run again, so every upgrade needs a new name. `helm template` has no revisions. */ -}}
 {{- define "headwater.jobSuffix" -}}
 {{ list .Values .Chart.Version .Release.Revision | toJson | sha256sum | trunc 8 }}

@@ -3,6 +3,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "headwater.name" . }}-agent
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 spec:
   # For each source one agent works, and the others stand by.
   replicas: {{ eq .Values.recovery.mode "run" | ternary 0 .Values.agents.replicas }}
@@ -14,7 +15,7 @@ spec:
     matchLabels: {{ include "headwater.labels" (list . "agent") }}
   template:
     metadata:
-      labels: {{ include "headwater.labels" (list . "agent") }}
+      {{- include "headwater.podMetadata" (list . "agent" .Values.agents dict) | nindent 6 }}
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "headwater.pod" (list . .Values.agents) | nindent 6 }}

@@ -2,54 +2,55 @@
 {{- $name := include "headwater.name" . }}
 {{- $deployments := dict }}
 {{- range $key, $values := .Values.deployments }}
-{{- include "headwater.rejectPassword" (list .uri (print "deployments." $key ".uri contains a password: use uriSecret")) }}
-{{- $entry := omit $values "uriSecret" }}
-{{- if .uriSecret }}{{ $_ := set $entry "uriFile" (print $key ".uri") }}{{ end }}
+{{- include "headwater.rejectPassword" (list .uri (print "deployments." $key ".uri contains a password: use uriSecret or passwordSecret")) }}
+{{- $entry := omit $values "uriSecret" "userSecret" "passwordSecret" }}
+{{- range $part := list "uri" "user" "password" }}
+{{- if get $values (print $part "Secret") }}{{ $_ := set $entry (print $part "File") (print $key "." $part) }}{{ end }}
+{{- end }}
 {{- $_ := set $deployments $key $entry }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-apply
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 data:
   deployments.yaml: | {{- dict "deployments" $deployments | toYaml | nindent 4 }}
 ---
-# This is no hook: Helm would wait for it, and at the first install its API key does not exist yet.
+# It tells Helm, or whoever applies the manifests, whether the deployments were accepted. It is no hook, since Helm would always
+# wait for one, and its API key may be created after the install.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-apply-{{ include "headwater.jobSuffix" . }}
-  labels: {{ include "headwater.labels" (list . "apply") }}
+  {{- include "headwater.metadata" (list . (include "headwater.labels" (list . "apply")) dict) }}
 spec:
   # Six retries span ten minutes, twice the time that a daemon gets to start.
   backoffLimit: 6
   template:
     metadata:
-      labels: {{ include "headwater.labels" (list . "apply") }}
+      {{- include "headwater.podMetadata" (list . "apply" .Values.apply dict) | nindent 6 }}
     spec:
       restartPolicy: Never
-      {{- include "headwater.pod" (list . .Values.apply) | nindent 6 }}
-      containers:
-        - name: apply
-          {{- include "headwater.container" (list . .Values.apply) | nindent 10 }}
-          args:
-            - apply
-            - --file=/run/headwater/apply/deployments.yaml
-            {{- include "headwater.clientArgs" . | nindent 12 }}
-            - --key-file=/etc/headwater/operator.key
-          volumeMounts:
-            - {name: deployments, mountPath: /run/headwater/apply, readOnly: true}
-            {{- include "headwater.clientMounts" . | nindent 12 }}
-      volumes:
-        - name: deployments
-          projected:
-            defaultMode: 288 # 0440
-            sources:
-              - configMap: {name: {{ $name }}-apply}
-              {{- range $key, $values := .Values.deployments }}
-              {{- with .uriSecret }}
-              - secret: {name: {{ quote .name }}, items: [{key: {{ quote .key }}, path: {{ print $key ".uri" | quote }}}]}
-              {{- end }}
-              {{- end }}
-        {{- include "headwater.clientVolumes" (list . (include "headwater.applySecret" .)) | nindent 8 }}
+      {{- include "headwater.applyPod" (list .) | nindent 6 }}
+{{- if .Values.apply.watch }}
+---
+# A changed Secret changes no manifest, so no Job runs for it.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-watch
+  {{- include "headwater.metadata" (list . "{}" dict) }}
+spec:
+  replicas: 1
+  # Two pods could send different passwords.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {{ include "headwater.labels" (list . "watch") }}
+  template:
+    metadata:
+      {{- include "headwater.podMetadata" (list . "watch" .Values.apply dict) | nindent 6 }}
+    spec:
+      {{- include "headwater.applyPod" (list . "--watch") | nindent 6 }}
+{{- end }}
 {{- end }}

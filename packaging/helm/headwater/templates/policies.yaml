@@ -3,6 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 spec:
   maxUnavailable: 1
   selector:
@@ -12,6 +13,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}-agent
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 spec:
   maxUnavailable: 1
   selector:
@@ -23,6 +25,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}

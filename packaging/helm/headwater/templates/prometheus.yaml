@@ -5,7 +5,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.prometheus.labels }}
+  {{- include "headwater.metadata" (list . (toJson .Values.prometheus.labels) dict) }}
 spec:
   selector:
     matchLabels: {{ include "headwater.labels" (list . "daemon") }}
@@ -25,6 +25,6 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.prometheus.labels }}
+  {{- include "headwater.metadata" (list . (toJson .Values.prometheus.labels) dict) }}
 spec: {{- .Files.Get "files/rules.yaml" | nindent 2 }}
 {{- end }}

@@ -7,22 +7,31 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: state-{{ $name }}-0
-  labels: {{ include "headwater.labels" (list . "daemon") }}
-  annotations: {helm.sh/resource-policy: keep}
+  {{- include "headwater.metadata" (list . (include "headwater.labels" (list . "daemon")) (dict "helm.sh/resource-policy" "keep")) }}
 spec: {{- include "headwater.claim" . | nindent 2 }}
 ---
+{{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}
+# A rollback to this revision would stop all daemons, and recover again. The API server rejects this name, and Helm shows it. The
+# lookup keeps the hook out of `helm template`.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: this revision stops all daemons for a recovery, so nothing was changed; now roll back to a revision without recovery.mode=run
+  annotations: {helm.sh/hook: pre-rollback}
+---
+{{- end }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-recover-{{ include "headwater.jobSuffix" . }}
-  labels: {{ include "headwater.labels" (list . "recovery") }}
+  {{- include "headwater.metadata" (list . (include "headwater.labels" (list . "recovery")) dict) }}
 spec:
   # A person must read the report of a failure: exit code 10 means that the recovery is done, with losses.
   backoffLimit: 0
   template:
     metadata:
-      labels: {{ include "headwater.labels" (list . "recovery") }}
+      {{- include "headwater.podMetadata" (list . "recovery" .Values.daemons dict) | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- include "headwater.pod" (list . .Values.daemons) | nindent 6 }}

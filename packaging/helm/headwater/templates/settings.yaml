@@ -16,10 +16,21 @@
 {{- if .Values.encryption.enabled }}
 {{- $_ := set $settings "encryption" (dict "masterKeyFile" "/etc/headwater/master.keys" "byDefault" "on") }}
 {{- end }}
+{{- $text := mergeOverwrite $settings .Values.settings | toYaml }}
 apiVersion: v1
+{{- if include "headwater.hasSecretSettings" . }}
+kind: Secret
+metadata:
+  name: {{ include "headwater.name" . }}-settings
+  {{- include "headwater.metadata" (list . "{}" dict) }}
+data:
+  daemon.yaml: {{ b64enc $text }}
+{{- else }}
 kind: ConfigMap
 metadata:
   name: {{ include "headwater.name" . }}
+  {{- include "headwater.metadata" (list . "{}" dict) }}
 data:
-  daemon.yaml: | {{- mergeOverwrite $settings .Values.settings | toYaml | nindent 4 }}
+  daemon.yaml: | {{- nindent 4 $text }}
+{{- end }}
 {{- end }}

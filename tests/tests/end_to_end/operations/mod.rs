@@ -7,6 +7,7 @@ mod agent_routes;
 mod apply;
 mod callers;
 mod chart;
+mod compose;
 mod doctor;
 mod every_route;
 mod kubernetes;

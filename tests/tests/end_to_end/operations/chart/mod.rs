@@ -8,8 +8,8 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::ports::free_port;
-use headwater_tests::verification::{comes_back, set_of, until_complete};
-use headwater_tests::{Headwater, Process, ReplicaSetSpec, TestEnvironment, filler_data, until};
+use headwater_tests::verification::{comes_back, set_of, until_complete, until_stored};
+use headwater_tests::{Headwater, Process, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::{Value, json};
 
 use crate::operations::{SECRET, workspace};
@@ -95,12 +95,59 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
         plane.write("all.yaml", plane.helm("template prod", &format!("-f {values}")).await?)?;
         plane.kubectl(&format!("{VALIDATE} -f all.yaml")).await?;
     }
+    let rendered = plane
+        .helm("template prod", "-f values.yaml --set recovery.mode=drill")
+        .await?;
+    ensure!(!rendered.contains("hush"), "a password is readable");
+    for object in rendered.split("\n---").filter(|object| object.contains("\nkind: ")) {
+        let object: Value = serde_saphyr::from_str(object)?;
+        let (own, pod) = (&object["metadata"], &object["spec"]["template"]);
+        ensure!(
+            own["labels"]["team"] == "dba" && own["annotations"]["owner"] == "dba",
+            "{own}"
+        );
+        let (labels, container) = (&pod["metadata"]["labels"], &pod["spec"]["containers"][0]);
+        let has_all = labels["azure.workload.identity/use"] == "true"
+            && labels["app.kubernetes.io/name"] == "prod-headwater"
+            && pod["metadata"]["annotations"]["mesh/inject"] == "false"
+            && pod["spec"]["priorityClassName"] == "system-cluster-critical"
+            && container["imagePullPolicy"] == "Always"
+            && container["image"].to_string().contains("headwater@sha256:");
+        ensure!(pod.is_null() || has_all, "{pod}");
+    }
+    let shared =
+        "store: {uri: 's3://b/p'}\nx-usual: &usual {user: backup, passwordSecret: {name: s, key: k}}\ndeployments:\n";
+    let each = (0..500).map(|n| format!("  d{n}: {{<<: *usual, uri: 'mongodb://db{n}/'}}\n"));
+    plane.write("many.yaml", shared.to_owned() + &each.collect::<String>())?;
+    let many = plane.helm("template prod", "-f many.yaml").await?;
+    ensure!(many.contains("passwordFile: d499.password"));
+    plane.write("all.yaml", many)?;
+    plane.kubectl(&format!("{VALIDATE} -f all.yaml")).await?;
+
+    plane.helm("install prod", "-f guide.yaml").await?;
+    for (change, advice) in [
+        ("daemons.replicas=1", "cluster remove"),
+        ("daemons.storage.size=30Gi", "--cascade=orphan"),
+    ] {
+        let upgraded = plane
+            .helm("upgrade prod", &format!("-f guide.yaml --set {change}"))
+            .await;
+        let error = upgraded.err().context(change)?.to_string();
+        ensure!(error.contains(advice), "{change}: {error}");
+    }
+    plane
+        .helm(
+            "upgrade prod",
+            "-f guide.yaml --set daemons.replicas=1,daemons.allowScaleDown=true",
+        )
+        .await?;
     for (wrong, cause) in [
         ("store.uri=", "store.uri is missing"),
         ("store.uri=file:/backups", "needs a volume"),
         ("store.uri=s3://id:hush@bucket", "contains a password"),
         ("deployments.crm.uri=mongodb://u:hush@db", "use uriSecret"),
         ("deployments.crm.encrypt=true", "uriSecret"),
+        ("image.digest=latest", "digest"),
         ("deployments.shop.retention.dayly=3", "dayly"),
         ("daemons.replicas=2", "replicas"),
         ("settingsFromSecret=true", "would ignore"),
@@ -122,45 +169,38 @@ async fn secret(plane: &ControlPlane, name: &str, data: Value) -> Result<()> {
     plane.kubectl("apply -f secret.json").await.map(drop)
 }
 
-/// Follows the guide from `helm install` to a running backup.
-async fn bring_up(env: &TestEnvironment, node: &Node<'_>) -> Result<(Headwater, Vec<Process>)> {
-    let daemons = node.pods("daemon", 3).await?;
-    let mut running = daemons.iter().map(pods::Pod::start).collect::<Result<Vec<_>>>()?;
-    for pod in &daemons {
-        until("its key", || async { Ok(pod.exec(&["deployment", "list"]).await.ok()) }).await?;
-    }
-    for (name, file, flags) in [
-        ("agent", "agent.key", &["--agent", "--deployment=default"]),
-        ("apply", "operator.key", &["--role", "operator"]),
-    ] {
-        let key = daemons[0]
-            .exec(&[&["access", "create", name][..], flags].concat())
-            .await?;
-        secret(node.plane, &format!("{}-{name}", node.name), json!({ file: key })).await?;
-    }
-    for agent in node.pods("agent", 2).await? {
-        running.push(agent.start()?);
-    }
-    node.job("apply").await?;
-    let user = daemons[0].enter(env.headwater()?);
-    until_complete(&user).await?;
-    Ok((user, running))
+/// The values end with a line feed, as those of `echo` do.
+fn source_secret(source: &ReplicaSet, password: &str) -> Value {
+    json!({ "uri": source.uri(), "user": "backup\n", "password": format!("{password}\n") })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "installs, upgrades and recovers a release, which takes over a minute"]
-async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> Result<()> {
-    let env = TestEnvironment::new().await?;
-    let mut plane = control_plane(&env).await?;
+/// A control plane with the Secrets and the claim that `values.yaml` names, and a source.
+async fn prepared(env: &TestEnvironment) -> Result<(ControlPlane, ReplicaSet)> {
+    let mut plane = control_plane(env).await?;
     plane.start_controllers()?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
     let login = doc! { "createUser": "backup", "pwd": SECRET, "roles": ["backup", "clusterMonitor"] };
     source.client().database("admin").run_command(login).await?;
-    let uri = source.uri().replace("://", &format!("://backup:{SECRET}@"));
-    secret(&plane, "source", json!({ "uri": uri })).await?;
-    let keys = json!({ "cluster.key": "c".repeat(64), "master.keys": format!("k1 {}", "a".repeat(64)) });
+    secret(&plane, "source", source_secret(&source, SECRET)).await?;
+    let program = env.headwater()?;
+    let new_key = async |kind: &str| program.json(&["key", "new", "--kind", kind]).await;
+    let admin = new_key("api").await?;
+    plane.write("admin.key", admin.as_str().context("no key")?)?;
+    let keys = json!({ "cluster.key": new_key("cluster").await?, "master.keys": new_key("master").await?, "admin.key": admin });
     secret(&plane, "keys", keys).await?;
+    secret(
+        &plane,
+        "prod-headwater-agent",
+        json!({ "agent.key": new_key("api").await? }),
+    )
+    .await?;
+    secret(
+        &plane,
+        "prod-headwater-apply",
+        json!({ "operator.key": new_key("api").await? }),
+    )
+    .await?;
     plane
         .kubectl("create secret generic tls --from-file=tls.crt=server.pem,tls.key=server.key,ca.crt=ca.pem")
         .await?;
@@ -170,16 +210,46 @@ async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> 
     });
     plane.write("claim.json", claim)?;
     plane.kubectl("create -f claim.json").await?;
-    let program = env.headwater()?;
-    let node = Node {
-        plane: &plane,
+    Ok((plane, source))
+}
+
+fn node<'a>(plane: &'a ControlPlane, program: &'a Headwater) -> Result<Node<'a>> {
+    Ok(Node {
+        plane,
         binary: program.binary(),
         name: "prod-headwater",
         ports: [free_port()?, free_port()?, free_port()?],
-    };
+    })
+}
 
-    plane.helm("install prod", "-f values.yaml").await?;
-    let (user, running) = bring_up(&env, &node).await?;
+/// Does the work of a kubelet for a new release, and nothing else: no command is run in a pod to set it up.
+async fn bring_up(env: &TestEnvironment, node: &Node<'_>) -> Result<(Headwater, Vec<Process>)> {
+    let mut pods = node.pods("daemon", 3).await?;
+    pods.extend(node.pods("agent", 2).await?);
+    pods.extend(node.pods("watch", 1).await?);
+    let mut running = pods.iter().map(pods::Pod::start).collect::<Result<Vec<_>>>()?;
+    let admin = node.plane.directory.join("admin.key").display().to_string();
+    let user = pods[0].enter(env.headwater()?).with_env("HEADWATER_KEY_FILE", &admin);
+    until("the supplied key", || async { Ok(user.json(&["status"]).await.ok()) }).await?;
+    until_complete(&user).await?;
+    for (pod, process) in pods.iter().zip(&mut running) {
+        ensure!(process.ended()?.is_none(), "a pod has ended");
+        node.report_ready(pod).await?;
+    }
+    node.job("apply").await?;
+    Ok((user, running))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs, upgrades and recovers a release, which takes over a minute"]
+async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (plane, source) = prepared(&env).await?;
+    let program = env.headwater()?;
+    let node = node(&plane, &program)?;
+
+    let install = plane.helm("install prod", "-f values.yaml --wait --wait-for-jobs --timeout=1h");
+    let (_, (user, mut running)) = tokio::try_join!(install, bring_up(&env, &node))?;
     ensure!(user.json(&["deployment", "show"]).await?["encryption"].is_object());
     let schedule = user.json(&["schedule", "show"]).await?;
     ensure!(
@@ -204,6 +274,24 @@ async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> 
         .await?;
     ensure!(node.job("apply").await?.contains("retention.daily: 14d -> 21d"));
     ensure!(node.job("recovery").await?.contains("default"));
+
+    // No Job runs for a rollback that `kubectl apply` does, or for a changed Secret.
+    plane.client("helm", "rollback prod 1").await?;
+    let password = format!("{SECRET}@2");
+    let rotate = doc! { "updateUser": "backup", "pwd": &password };
+    source.client().database("admin").run_command(rotate).await?;
+    secret(&plane, "source", source_secret(&source, &password)).await?;
+    node.pods("watch", 1).await?;
+    let is_back = |schedule: &Value| (schedule["daily_snapshot_retention_days"] == 14).then_some(());
+    user.until("the former retention", &["schedule", "show"], is_back)
+        .await?;
+    running[3].kill()?;
+    running[4].kill()?;
+    for agent in node.pods("agent", 2).await? {
+        running.push(agent.start()?);
+    }
+    until_stored(&user, source.mark("with the new password").await?).await?;
+
     let over_live_volumes = plane
         .helm("upgrade prod", "-f values.yaml --set recovery.mode=run")
         .await;
@@ -214,7 +302,7 @@ async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> 
     plane
         .kubectl("delete pvc -l app.kubernetes.io/name=prod-headwater")
         .await?;
-    for component in ["daemon", "agent", "apply", "recovery"] {
+    for component in ["daemon", "agent", "apply", "watch", "recovery"] {
         node.pods(component, 0).await?;
     }
     source
@@ -237,5 +325,25 @@ async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> 
         range_begin(&user.json(&["status"]).await?) == range_begin(&before),
         "the backup has a gap"
     );
+    let again = plane.client("helm", "rollback prod").await;
+    let error = again.err().context("Helm rolled back into the recovery")?.to_string();
+    ensure!(error.contains("stops all daemons"), "{error}");
+    ensure!(plane.get("statefulset prod-headwater").await?["spec"]["replicas"] == 3);
+    plane.client("helm", "rollback prod 2").await?;
+    plane.helm("upgrade prod", "-f values.yaml").await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts a control plane with its controllers, and six pods"]
+async fn rendered_manifests_back_up_after_one_kubectl_apply() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (plane, _source) = prepared(&env).await?;
+    let program = env.headwater()?;
+    let node = node(&plane, &program)?;
+    plane.write("all.yaml", plane.helm("template prod", "-f values.yaml").await?)?;
+    plane.kubectl("apply -f all.yaml").await?;
+    let (user, _running) = bring_up(&env, &node).await?;
+    ensure!(user.json(&["schedule", "show"]).await?["yearly_snapshot_retention_years"] == 7);
+    plane.kubectl("apply -f all.yaml").await.map(drop)
 }

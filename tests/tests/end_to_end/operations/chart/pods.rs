@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::{Headwater, Process, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::control_plane::ControlPlane;
 use crate::operations::private_file;
@@ -21,6 +21,7 @@ pub struct Node<'a> {
 }
 
 pub struct Pod {
+    name: String,
     binary: PathBuf,
     arguments: Vec<String>,
     variables: Vec<(String, String)>,
@@ -35,7 +36,8 @@ fn text(value: &Value) -> &str {
 }
 
 impl Node<'_> {
-    /// Waits until the controllers have created `count` pods of a component, and mounts their volumes.
+    /// Waits until the controllers have created `count` pods of a component, and mounts their volumes. Called again, it
+    /// updates their files, as a kubelet does.
     pub async fn pods(&self, component: &str, count: usize) -> Result<Vec<Pod>> {
         let selection = format!("pods -l app.kubernetes.io/component={component}");
         let list = until(&selection, || async {
@@ -52,7 +54,26 @@ impl Node<'_> {
     /// Runs the pod of a Job, which must succeed, and returns its output.
     pub async fn job(&self, component: &str) -> Result<String> {
         let pod = self.pods(component, 1).await?.remove(0);
-        pod.exec(&pod.arguments).await
+        let output = pod.exec(&pod.arguments).await?;
+        self.report(&pod, json!({ "phase": "Succeeded" })).await?;
+        Ok(output)
+    }
+
+    /// Reports that a pod is ready, as a kubelet does.
+    pub async fn report_ready(&self, pod: &Pod) -> Result<()> {
+        let since = jiff::Timestamp::now().strftime("%FT%TZ").to_string();
+        let ready = json!({ "type": "Ready", "status": "True", "lastTransitionTime": since });
+        self.report(pod, json!({ "phase": "Running", "conditions": [ready] }))
+            .await
+    }
+
+    async fn report(&self, pod: &Pod, status: Value) -> Result<()> {
+        let patch = json!({ "status": status });
+        let arguments = format!(
+            "patch pod {} --subresource=status --type=merge --patch={patch}",
+            pod.name
+        );
+        self.plane.kubectl(&arguments).await.map(drop)
     }
 
     async fn prepare(&self, pod: &Value, port: u16) -> Result<Pod> {
@@ -62,6 +83,7 @@ impl Node<'_> {
         let mut replacements = vec![
             ("$(POD_NAME)".to_owned(), text(&pod["metadata"]["name"]).to_owned()),
             ("0.0.0.0:7480".to_owned(), format!("127.0.0.1:{port}")),
+            ("[::]:7480".to_owned(), format!("127.0.0.1:{port}")),
         ];
         for (n, port) in self.ports.iter().enumerate() {
             replacements.push((
@@ -103,6 +125,7 @@ impl Node<'_> {
         }
         let variable = |entry: &Value| Ok((text(&entry["name"]).to_owned(), local(text(&entry["value"]))?));
         Ok(Pod {
+            name: text(&pod["metadata"]["name"]).to_owned(),
             binary: self.binary.to_owned(),
             arguments: items(&container["args"])
                 .iter()
