@@ -2,6 +2,7 @@
 //! oplog positions, confirmations and waiting.
 
 mod page;
+mod production;
 mod terminal;
 
 use anyhow::{Context, Result, ensure};

@@ -41,6 +41,40 @@ impl Step {
             found.map(|at| lines.remove(at)).is_some()
         })
     }
+
+    /// Like [`Step::is_shown_in`], for output that was copied from a real run: times, ids and amounts may differ.
+    pub fn resembles(&self, output: &str) -> bool {
+        let shape = Step {
+            host: String::new(),
+            command: String::new(),
+            shown: self
+                .shown
+                .iter()
+                .filter(|line| *line != "…")
+                .map(|line| without_numbers(line))
+                .collect(),
+        };
+        shape.is_shown_in(&Vec::from_iter(output.lines().map(without_numbers)).join("\n"))
+    }
+}
+
+/// Replaces each word with a digit by `#`, together with its unit. A plural depends on its number.
+fn without_numbers(line: &str) -> String {
+    const UNITS: [&str; 8] = ["B", "KiB", "MiB", "kB", "MB", "ms", "s", "min"];
+    let mut words: Vec<&str> = Vec::new();
+    for word in line.split_whitespace() {
+        let bare = word.trim_end_matches([',', '.', ';', ')']);
+        match words.last() {
+            // The random id of a key may lack digits.
+            _ if word.contains(|c: char| c.is_ascii_digit()) || word.starts_with("hw_") || word.starts_with("k-") => {
+                words.push("#")
+            }
+            Some(&"#") if UNITS.contains(&bare) => {}
+            Some(&"#") => words.push(bare.trim_end_matches('s')),
+            _ => words.push(word),
+        }
+    }
+    words.join(" ")
 }
 
 /// The word after the first `flag` in a text.
@@ -71,4 +105,12 @@ fn output_must_have_every_shown_line() {
     assert!(steps[0].is_shown_in("2\n1  voter -\n3 voter -"));
     assert!(!steps[0].is_shown_in("2\n1 voter -\n3 joining -"));
     assert!(!steps[0].is_shown_in("20\n1 voter -\n3 voter -"));
+}
+
+#[test]
+fn real_output_may_differ_in_its_numbers_only() {
+    let steps = steps("```console\n$ a\nshop  protected  2 snapshots, 1.5 KiB\n```").unwrap();
+    assert!(steps[0].resembles("shop protected 1 snapshot, 900 B"));
+    assert!(!steps[0].resembles("shop behind 2 snapshots, 1.5 KiB"));
+    assert!(!steps[0].resembles("shop protected no snapshots, 1.5 KiB"));
 }

@@ -62,7 +62,7 @@ impl Terminal {
         fs::write(&status, "")?;
         writeln!(
             &self.input,
-            "{{ {command}\n}} < /dev/null &> ~/.output; echo $? > ~/.status"
+            "{{ {command}\n}} < /dev/null >| ~/.output 2>&1; echo $? >| ~/.status"
         )?;
         let code = until(command, || async {
             Ok(Some(fs::read_to_string(&status)?).filter(|code| code.ends_with('\n')))
