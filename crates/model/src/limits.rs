@@ -349,8 +349,13 @@ pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
 pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
 pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
-/// Documents in one transaction of an undo or a rewind. Applications wait for those that it has written, so it is short.
-pub const WRITE_BATCH_DOCUMENTS: usize = 100;
+/// Documents in the first transaction of an undo or a rewind, and on a slow server in all. Applications wait for those that it
+/// has written, so it is short.
+pub const WRITE_BATCH_FIRST_DOCUMENTS: usize = 100;
+/// Transactions grow to this size, at which the wait for a majority no longer matters…
+pub const WRITE_BATCH_DOCUMENTS: usize = 1000;
+/// …while they take less than this, which an application notices no more than a slow query.
+pub const WRITE_BATCH_MILLISECONDS: u64 = 250;
 /// Bytes of such a transaction, unless one write is larger: enough that the round trip does not matter.
 pub const WRITE_BATCH_BYTES: usize = 4 * MIB;
 /// Documents in one transaction if they belong together: seconds of work, where a server allows a minute.

@@ -66,6 +66,14 @@ impl Head {
         Ok(count)
     }
 
+    /// About how many documents a collection has, without reading any block.
+    pub fn estimate_documents(&self, uuid: CollectionUuid) -> Option<u64> {
+        let collection = self.collections.get(&uuid)?;
+        let bottom = || Amount::of_bottom(collection.layers(), collection.is_capped());
+        let stored = collection.amount().unwrap_or_else(bottom).documents;
+        Some(stored.saturating_add_signed(collection.tally.map_or(0, |tally| tally.documents)))
+    }
+
     async fn count_stack(&self, collection: &Collection) -> Result<Count, HeadError> {
         if collection.is_settled() {
             return Ok(Count {

@@ -247,6 +247,38 @@ pub(crate) fn replacement(query: &RawDocument, document: &[u8], upsert: bool) ->
     writer.statement()
 }
 
+/// Like [`replacement`] for several documents, in any order. The server parses and plans one statement, and finds each `_id` in a
+/// hash table.
+pub(crate) fn replacements(documents: &[&[u8]]) -> Bytes {
+    let mut writer = Writer::new(2 * documents.iter().map(|document| document.len()).sum::<usize>() + 256);
+    let list_ids = |writer: &mut Writer, name: &str| {
+        writer.nest(0x04, name);
+        for (n, id) in documents.iter().flat_map(|document| raw::id_of(document)).enumerate() {
+            writer.name(id.kind, &n.to_string());
+            writer.out.extend_from_slice(id.value);
+        }
+        writer.end();
+    };
+    let nest = |writer: &mut Writer, path: &[(u8, &str)]| path.iter().for_each(|(kind, name)| writer.nest(*kind, name));
+    let end = |writer: &mut Writer, levels: usize| (0..levels).for_each(|_| writer.end());
+    nest(&mut writer, &[(0x03, "q"), (0x03, "_id")]);
+    list_ids(&mut writer, "$in");
+    end(&mut writer, 2);
+    nest(&mut writer, &[(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")]);
+    nest(&mut writer, &[(0x04, "$arrayElemAt"), (0x03, "0"), (0x04, "$literal")]);
+    for (n, document) in documents.iter().enumerate() {
+        writer.document(&n.to_string(), document);
+    }
+    end(&mut writer, 2);
+    nest(&mut writer, &[(0x03, "1"), (0x04, "$indexOfArray"), (0x03, "0")]);
+    list_ids(&mut writer, "$literal");
+    writer.end();
+    writer.text("1", "$_id");
+    end(&mut writer, 6);
+    writer.boolean("multi", true);
+    writer.statement()
+}
+
 /// The command that replaces the document with the same `_id`, or inserts it with `upsert`. `None` if the document has no `_id`.
 pub(super) fn replace(
     to: &DataCollection,

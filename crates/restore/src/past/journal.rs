@@ -24,9 +24,26 @@ const OPERATIONS: [Operation; 3] = [Operation::Insert, Operation::Update, Operat
 const UUID_BYTES: usize = 16;
 const TIME_BYTES: usize = 8;
 
-/// Collections that a journal keeps under any name, each with the collection whose history it continues, usually itself.
-/// Only a replay shows which they are, so it is repeated if it has found more.
-pub type Followed = BTreeMap<CollectionUuid, CollectionUuid>;
+/// Collections that a journal keeps under any name. Only a replay shows which they are, so it is repeated if it has found more.
+pub type Followed = BTreeMap<CollectionUuid, Continuation>;
+
+/// Where the changes of a collection go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Continuation {
+    /// The collection whose history they continue, usually their own; `None` if they are ignored.
+    pub(super) of: Option<CollectionUuid>,
+    /// Changes up to this position stay with their own collection.
+    pub(super) after: Ts,
+}
+
+impl Continuation {
+    pub(super) fn always(of: CollectionUuid) -> Continuation {
+        Continuation {
+            of: Some(of),
+            after: Ts::ZERO,
+        }
+    }
+}
 
 /// One change of a document.
 pub(super) struct Step {
@@ -133,9 +150,12 @@ impl Journal {
             ..
         } = event;
         if operation == Operation::Rename {
-            self.renamed.insert(collection, collection);
+            self.renamed.insert(collection, Continuation::always(collection));
         }
-        let collection = *self.followed.get(&collection).unwrap_or(&collection);
+        let continuation = self.followed.get(&collection).filter(|next| at > next.after);
+        let Some(collection) = continuation.map_or(Some(collection), |next| next.of) else {
+            return Ok(());
+        };
         let trail = self.trails.entry(collection).or_default();
         trail.has_candidates |= is_candidate;
         let name = trail.names.iter().take_while(|name| **name != namespace).count();

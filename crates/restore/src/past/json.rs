@@ -37,11 +37,43 @@ pub(super) fn of_value(element: Element<'_>) -> String {
 
 /// Like [`of_value`], but shortened.
 pub(super) fn brief(element: Element<'_>) -> String {
-    let text = of_value(element);
+    shortened(of_value(element))
+}
+
+fn shortened(text: String) -> String {
     match text.char_indices().nth(BRIEF_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
+}
+
+/// Like [`brief`], in a form that differs from that of another value: with its types, or from near the first difference on.
+fn contrasted(own: Element<'_>, other: Option<&Element<'_>>) -> String {
+    let Some(other) = other.filter(|other| **other != own) else {
+        return brief(own);
+    };
+    let is_canonical = of_value(own) == of_value(*other);
+    let [own, other] = [own, *other].map(|element| {
+        let mut out = String::new();
+        _ = value(&mut out, element, is_canonical);
+        out
+    });
+    match own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count() {
+        same if same < BRIEF_CHARACTERS => shortened(own),
+        same => shortened(format!(
+            "…{}",
+            String::from_iter(own.chars().skip(same - BRIEF_CHARACTERS / 4))
+        )),
+    }
+}
+
+/// Whether two states of a document differ in more than the types of numbers and the order of their fields.
+pub(super) fn differ_in_value(states: [&Option<Bytes>; 2]) -> bool {
+    let [before, after] = states.map(|state| {
+        let fields = state.iter().flat_map(|document| raw::elements(document)).flatten();
+        BTreeMap::from_iter(fields.map(|field| (field.name, of_value(field))))
+    });
+    before != after
 }
 
 /// Two states of a document, each with its `_id` and its first fields that differ. A long value becomes a shortened text.
@@ -52,10 +84,10 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
         let shown = raw::elements(own.as_ref()?).flatten();
         let shown = shown.filter(|field| field.name == b"_id" || others.get(field.name) != Some(field));
         let fields = shown.take(EXAMPLE_FIELDS).map(|field| {
-            let (mut out, value) = (String::new(), brief(field));
+            let (mut out, value) = (String::new(), contrasted(field, others.get(field.name)));
             json::text(&mut out, &String::from_utf8_lossy(field.name));
             out.push(':');
-            match value.ends_with('…') {
+            match value.ends_with('…') || value.starts_with('…') {
                 true => json::text(&mut out, value.trim_start_matches('"')),
                 false => out.push_str(&value),
             }
@@ -95,4 +127,26 @@ fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), 
         _ => json::value(out, &definitions::value(element)),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+
+    #[test]
+    fn an_example_shows_a_difference_that_one_can_see() {
+        let long = |end: &str| doc! { "_id": 1, "a": { "text": "x".repeat(300), "end": end } };
+        for (before, after, is_in_value) in [
+            (doc! { "_id": 1, "price": 0 }, doc! { "_id": 1, "price": 0_i64 }, false),
+            (long("old"), long("new"), true),
+        ] {
+            let [before, after] = [before, after].map(|state| Some(Bytes::from(state.to_vec().unwrap())));
+            let shown = example(&Namespace::new("shop", "orders"), [&before, &after]);
+            assert_ne!(shown.before, shown.after);
+            serde_json::from_str::<serde_json::Value>(&shown.after.unwrap()).unwrap();
+            assert_eq!(differ_in_value([&before, &after]), is_in_value);
+        }
+    }
 }

@@ -66,7 +66,7 @@ impl Interest {
 pub struct Origin {
     /// `lsid.id`.
     pub session: u128,
-    /// `txnNumber`.
+    /// `txnNumber`, which for an internal transaction is mixed with the rest of its `lsid`.
     pub number: i64,
     /// Whether it is a transaction.
     pub is_transaction: bool,
@@ -74,9 +74,15 @@ pub struct Origin {
 
 impl Origin {
     fn of(entry: &Entry<'_>) -> Option<Origin> {
+        let field = |name| raw::find(entry.lsid?, name).ok()?;
+        // A router runs some single writes as transactions of its own. They have the client's session, and may all have one number.
+        let internal = field("txnUUID").and_then(|id| id.uuid()).map_or(0, |id| {
+            let outer = field("txnNumber").and_then(|number| number.number());
+            (u128::from_be_bytes(id) as i64).wrapping_add(outer.unwrap_or_default() << 32)
+        });
         Some(Origin {
-            session: u128::from_be_bytes(raw::find(entry.lsid?, "id").ok()??.uuid()?),
-            number: entry.txn_number?,
+            session: u128::from_be_bytes(field("id")?.uuid()?),
+            number: entry.txn_number?.wrapping_add(internal) & i64::MAX,
             is_transaction: entry.op == Op::Command && entry.batch == Batch::Unmarked,
         })
     }
@@ -483,5 +489,27 @@ fn classify(effect: &Effect) -> (Operation, CollectionUuid, Option<&DocumentKey>
         Effect::CollMod { collection, .. } | Effect::ConvertSeries { collection, .. } => {
             (Operation::Modify, *collection, None)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{Timestamp, Uuid, doc};
+
+    use super::*;
+
+    #[test]
+    fn the_internal_transactions_of_one_session_differ() {
+        let id = |inner: u8, outer: i64| {
+            let [session, inner] = [7, inner].map(|byte| Uuid::from_bytes([byte; 16]));
+            let entry = doc! {
+                "lsid": { "id": session, "txnNumber": outer, "txnUUID": inner }, "txnNumber": 0_i64, "op": "c",
+                "ns": "admin.$cmd", "o": { "applyOps": [] }, "ts": Timestamp { time: 1, increment: 1 }, "t": 1_i64, "v": 2,
+            };
+            Origin::of(&Entry::read(&entry.to_vec().unwrap()).unwrap())
+                .unwrap()
+                .id()
+        };
+        assert_eq!(BTreeSet::from([id(1, 1), id(1, 1), id(2, 1), id(1, 2)]).len(), 3);
     }
 }

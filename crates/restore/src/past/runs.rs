@@ -50,6 +50,11 @@ pub struct Run {
 }
 
 impl Run {
+    /// Whether a change lies in the time that it takes back.
+    pub(super) fn covers(&self, at: Ts) -> bool {
+        self.since < at && at <= self.until
+    }
+
     /// The record as the subject of an audit entry. Later releases read it, so fields may only be added.
     pub fn path(&self) -> String {
         let Run {

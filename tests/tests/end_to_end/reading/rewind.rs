@@ -115,13 +115,16 @@ async fn a_rewind_spares_concurrent_writes_and_continues_after_a_failure() -> Re
     admin
         .run_command(doc! { "configureFailPoint": "failCommand", "mode": "off" })
         .await?;
+    // Both orders have one customer, and the first is back already.
+    let both = doc! { "_id": { "$in": [0, 1200] } };
+    let index = doc! { "key": { "customer": 1 }, "name": "once", "unique": true, "partialFilterExpression": both };
     shop.db
-        .run_command(doc! { "collMod": "orders", "validator": { "_id": { "$ne": 1200 } } })
+        .run_command(doc! { "createIndexes": "orders", "indexes": [index] })
         .await?;
     refused(headwater, &rewind, 5, "rejected 1 of the writes").await?;
     logged(headwater, "failed: written 1399, skipped 0, rejected 1").await?;
     shop.db
-        .run_command(doc! { "collMod": "orders", "validator": {} })
+        .run_command(doc! { "dropIndexes": "orders", "index": "once" })
         .await?;
     assert_eq!(counts(ask(headwater, &rewind).await?), json!([1, 0, 0, 0, 1]));
     assert!(shop.all().await? == sound);

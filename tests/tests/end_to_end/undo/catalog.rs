@@ -15,6 +15,12 @@ async fn drops_and_renames_are_taken_back() -> Result<()> {
     a_database_comes_back(&site).await?;
     renames_and_indexes_come_back(&site).await?;
     the_rest_is_left_to_a_person(&site).await?;
+    let outcomes = [
+        later_writes_stay_under_their_name(&site).await,
+        documents_older_than_their_validator_return(&site).await,
+        undos_add_up(&site).await,
+    ];
+    ensure!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
 
     for commands in ["{delete: 'orders', deletes: [{q: {}, limit: 0}]}", "{dropDatabase: 1}"] {
         let line = format!(
@@ -71,12 +77,11 @@ async fn renames_and_indexes_come_back(site: &Site<'_>) -> Result<()> {
             "{update: 'a', updates: [{q: {}, u: {$set: {n: 2}}}]}\n{dropIndexes: 'a', index: 'n'}",
         )
         .await?;
-    let rename = site
-        .mistake(
-            "admin",
-            "{renameCollection: 'moved.a', to: 'moved.b', dropTarget: true}",
-        )
-        .await?;
+    site.run(
+        "admin",
+        "{renameCollection: 'moved.a', to: 'moved.b', dropTarget: true}",
+    )
+    .await?;
     site.run("moved", "{update: 'b', updates: [{q: {}, u: {$set: {m: 1}}}]}")
         .await?;
     let since = update.split(" --until").next().unwrap_or_default();
@@ -91,21 +96,101 @@ async fn renames_and_indexes_come_back(site: &Site<'_>) -> Result<()> {
         site.undo(&format!("{update} --ns moved.a")).await?["definitions"],
         json!(["create index n of moved.b"])
     );
+    site.run("moved", "{insert: 'a', documents: [{_id: 2}]}").await?;
+    let rename = site
+        .mistake(
+            "admin",
+            "{renameCollection: 'moved.b', to: 'moved.a', dropTarget: true}",
+        )
+        .await?;
     assert_eq!(
         site.undo(&rename).await?["definitions"],
-        json!(["rename moved.b to moved.a", "create collection moved.b"])
+        json!(["rename moved.a to moved.b", "create collection moved.a"])
     );
     let again = site.undo(&rename).await?;
     assert!(again["run"].is_null() && conflicts(&again) == json!([]), "{again}");
-    assert_eq!(site.collection("moved.a").list_index_names().await?, ["_id_", "n"]);
-    site.has("moved.a", "{_id:1,n:1,m:1}").await?;
-    site.has("moved.b", "{_id:2}").await
+    assert_eq!(site.collection("moved.b").list_index_names().await?, ["_id_", "n"]);
+    site.has("moved.b", "{_id:1,n:1,m:1}").await?;
+    site.has("moved.a", "{_id:2}").await
+}
+
+async fn later_writes_stay_under_their_name(site: &Site<'_>) -> Result<()> {
+    let rename = "{renameCollection: 'DB.trial', to: 'DB.orders', dropTarget: true}";
+    let out = "{aggregate: 'trial', pipeline: [{$out: 'orders'}], cursor: {}}";
+    for (db, on, command) in [("swap", "admin", rename), ("out", "out", out)] {
+        let commands = "{insert: 'orders', documents: [{_id: 1, n: 1}, {_id: 2, n: 2}]}
+            {insert: 'trial', documents: [{_id: 2, n: 0}, {_id: 3, n: 0}]}";
+        site.run(db, commands).await?;
+        let mistake = site.mistake(on, &command.replace("DB", db)).await?;
+        let commands = "{insert: 'orders', documents: [{_id: 4}]}
+            {update: 'orders', updates: [{q: {_id: 2}, u: {$set: {paid: 1}}}]}";
+        site.run(db, commands).await?;
+        for is_first in [true, false] {
+            let report = site.undo(&format!("{mistake} --op drop,rename")).await?;
+            ensure!(
+                conflicts(&report) == json!([]) && report["run"].is_string() == is_first,
+                "{report}"
+            );
+            site.has(&format!("{db}.orders"), "{_id:1,n:1} {_id:2,n:2,paid:1} {_id:4}")
+                .await?;
+            site.has(&format!("{db}.trial"), "{_id:2,n:0} {_id:3,n:0}").await?;
+        }
+    }
+
+    // The application creates the old name again.
+    let mistake = site
+        .mistake("admin", "{renameCollection: 'swap.trial', to: 'swap.aside'}")
+        .await?;
+    site.run("swap", "{insert: 'trial', documents: [{_id: 5}]}").await?;
+    ensure!(conflicts(&site.undo(&mistake).await?) == json!([[null, "definition"]]));
+    site.run("swap", "{drop: 'aside'}").await?;
+    ensure!(conflicts(&site.undo(&mistake).await?) == json!([]));
+    site.has("swap.trial", "{_id:2,n:0} {_id:3,n:0} {_id:5}").await
+}
+
+async fn documents_older_than_their_validator_return(site: &Site<'_>) -> Result<()> {
+    let commands = "{insert: 'c', documents: [{_id: 1}, {_id: 2, n: 1}]}
+        {collMod: 'c', validator: {n: 1}, validationLevel: 'moderate'}";
+    site.run("valid", commands).await?;
+    for command in ["{delete: 'c', deletes: [{q: {}, limit: 0}]}", "{drop: 'c'}"] {
+        let report = site.undo(&site.mistake("valid", command).await?).await?;
+        ensure!(report["written"] == 2, "{report}");
+    }
+    let mistake = site.mistake("valid", "{drop: 'c'}").await?;
+    site.run("valid", "{insert: 'c', documents: [{_id: 3, n: 1}]}").await?;
+    let report = site.undo(&mistake).await?;
+    site.has("valid.c", "{_id:1} {_id:2,n:1} {_id:3,n:1}").await?;
+    let advice = report["conflict_list"][0]["detail"].as_str().unwrap_or_default();
+    let (_, command) = advice.split_once("deserialize(").with_context(|| report.to_string())?;
+    site.run("valid", command.trim_end_matches(')')).await?;
+    ensure!(conflicts(&site.undo(&mistake).await?) == json!([]));
+    Ok(())
+}
+
+/// The latest mistake is taken back first.
+async fn undos_add_up(site: &Site<'_>) -> Result<()> {
+    site.run("sum", "{insert: 'c', documents: [{_id: 1, price: 1}]}")
+        .await?;
+    let mut mistakes = Vec::new();
+    for command in [
+        "{insert: 'c', documents: [{_id: 2}]}",
+        "{update: 'c', updates: [{q: {_id: 1}, u: {$set: {price: 2}}}]}",
+        "{update: 'c', updates: [{q: {_id: 1}, u: {$set: {price: 3}}}]}",
+        "{delete: 'c', deletes: [{q: {_id: 2}, limit: 0}]}",
+        "{drop: 'c'}",
+    ] {
+        mistakes.push(site.mistake("sum", command).await?);
+    }
+    for mistake in mistakes.iter().rev() {
+        let report = site.undo(mistake).await?;
+        ensure!(report["written"] == 1 && conflicts(&report) == json!([]), "{report}");
+    }
+    site.has("sum.c", "{_id:1,price:1}").await
 }
 
 async fn the_rest_is_left_to_a_person(site: &Site<'_>) -> Result<()> {
     let commands = "{create: 'log', capped: true, size: 4096}
         {insert: 'c', documents: [{_id: 1}]}
-        {insert: 'out', documents: [{_id: 2}]}
         {create: 'gone'}";
     site.run("manual", commands).await?;
     let commands = "{drop: 'log'}
@@ -131,12 +216,7 @@ async fn the_rest_is_left_to_a_person(site: &Site<'_>) -> Result<()> {
         );
     }
     assert!(report["run"].is_null(), "{report}");
-    site.run("manual", "{drop: 'out'}").await?;
-    assert_eq!(
-        conflicts(&site.undo(&format!("{mistake} --ns manual.out")).await?),
-        json!([])
-    );
-    site.has("manual.out", "{_id:2}").await
+    Ok(())
 }
 
 /// A shard key that moved, a chunk that moved afterwards, one `_id` on two shards, and the drop of a sharded collection.

@@ -260,7 +260,7 @@ async fn comes_back_both_ways(site: &Site<'_>, db: &str, commands: &str) -> Resu
 
 async fn odd_documents_come_back(site: &Site<'_>) -> Result<()> {
     let empty = bson::Timestamp { time: 0, increment: 0 };
-    for id in 0..2 {
+    for id in 0..4 {
         let mut odd =
             rawdoc! { "_id": id, "t": empty, "$price": 1.0, "a.b": "~", "d": { "x": 1, "x": 2 } }.into_bytes();
         // The text is no longer UTF-8.
@@ -277,8 +277,7 @@ async fn odd_documents_come_back(site: &Site<'_>) -> Result<()> {
                 == 1
         );
     }
-    let commands =
-        "{delete: 'c', deletes: [{q: {_id: 0}, limit: 1}]}\n{update: 'c', updates: [{q: {_id: 1}, u: {plain: 1}}]}";
+    let commands = "{delete: 'c', deletes: [{q: {_id: 0}, limit: 1}]}\n{update: 'c', updates: [{q: {}, u: [{$replaceWith: {_id: '$_id'}}], multi: true}]}";
     comes_back_both_ways(site, "odd", commands).await
 }
 

@@ -1,4 +1,4 @@
-//! One `updateMany` under the traffic of an application.
+//! Mistakes in 100 000 documents, under the traffic of an application.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -98,5 +98,49 @@ async fn no_document_stays_damaged_unnamed_and_no_good_write_is_lost() -> Result
     }
     let wanted: Vec<_> = wanted.iter().map(RawDocumentBuf::try_from).collect::<Result<_, _>>()?;
     ensure!(site.bytes("shop.members").await? == wanted);
+    Ok(())
+}
+
+/// Prints the time of each mistake, of its undo, and of a restore of the collection. `docs/reference/performance.md` has them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "damages 100 000 documents three times"]
+async fn the_times_of_updates_deletions_and_drops() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let shop = Shop::start(&env, 1).await?;
+    let site = Site::of(&shop);
+    let member = |id: usize| doc! { "_id": id as i32, "tier": format!("tier {id}"), "text": "x".repeat(200) };
+    site.collection("shop.members")
+        .insert_many((0..MEMBERS).map(member))
+        .await?;
+    let sound = site.bytes("shop.members").await?;
+    for (name, command) in [
+        (
+            "update",
+            "{update: 'members', updates: [{q: {}, u: {$set: {tier: 'none'}}, multi: true}]}",
+        ),
+        ("delete", "{delete: 'members', deletes: [{q: {}, limit: 0}]}"),
+        ("drop", "{drop: 'members'}"),
+    ] {
+        ask(site.headwater, "snapshot take default --wait").await?;
+        let (before, began) = (site.now().await?, Instant::now());
+        let mistake = site.mistake("shop", command).await?;
+        let made = began.elapsed();
+        // The backup catches up, which is no part of the other times.
+        ask(site.headwater, "query shop.orders --at latest --count").await?;
+        let began = Instant::now();
+        site.undo(&mistake).await?;
+        let (undone, began) = (began.elapsed(), Instant::now());
+        let copy = format!("--ns-include shop.members --ns-rename shop.*={name}.*");
+        text(
+            site.headwater,
+            &format!("restore default --at {before} {copy} --yes --to-uri {}", site.uri),
+        )
+        .await?;
+        println!(
+            "{name}: mistake {made:.1?}, undo {undone:.1?}, restore {:.1?}",
+            began.elapsed()
+        );
+        ensure!(site.bytes("shop.members").await? == sound);
+    }
     Ok(())
 }

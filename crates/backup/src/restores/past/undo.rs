@@ -88,7 +88,19 @@ impl Reading {
             if self.subject.is_cluster() {
                 present = self.open(&at(end), &catalog.names()?).await?;
             }
-            return UndoPlan::new(&survey, &histories, catalog, [&start, &present], &self.scratch).await;
+            let mut replacements = BTreeMap::new();
+            for (position, name) in catalog.replacements() {
+                replacements.insert(position, self.open(&at(position), &Namespaces::One(name)).await?);
+            }
+            return UndoPlan::new(
+                &survey,
+                &histories,
+                catalog,
+                [&start, &present],
+                &replacements,
+                &self.scratch,
+            )
+            .await;
         }
     }
 

@@ -2,11 +2,14 @@
 //!
 //! A drop deletes every document. A collection that was created under the name afterwards, by an application or by an
 //! interrupted undo, continues the history of the dropped one. So the merge decides about those documents too.
+//!
+//! Applications write to names. So a collection that they have written to since its rename keeps its new name. Its old name is
+//! filled again as after a drop, and it continues the history of the collection that it replaced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 use headwater_head::Count;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace, Ts};
@@ -14,12 +17,13 @@ use headwater_oplog::collection::Canonical;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::Operation;
 
+use super::expiry::Expiry;
 use super::{Survey, holds_views};
 use crate::definitions;
 use crate::materialize::described;
 use crate::naming::Namespaces;
 use crate::past::dataset::Dataset;
-use crate::past::journal::{Followed, Histories, named};
+use crate::past::journal::{Continuation, Followed, Histories, named};
 use crate::past::replay::{Detail, Event, Redefined};
 use crate::routing::is_copy_of_resharding;
 use crate::source::{PointInTimeCollection, PointInTimeView};
@@ -68,10 +72,19 @@ pub(super) struct Fate {
     pub name: Namespace,
     /// The name that this collection has at the end, unless the undo creates it.
     pub known_as: Option<Namespace>,
-    /// The selected drops.
-    pub drops: Vec<Ts>,
+    pub drops: Vec<Dropped>,
+    pub expiry: Expiry,
     /// Why they cannot be written.
     pub obstacle: Option<String>,
+}
+
+/// The moment at which a name lost its documents.
+#[derive(Clone, Copy)]
+pub(super) struct Dropped {
+    pub at: Ts,
+    pub is_selected: bool,
+    /// Whether a rename gave it other documents.
+    pub is_replaced: bool,
 }
 
 /// The plan for everything but documents and views.
@@ -104,8 +117,8 @@ impl CatalogPlan {
                 ..CatalogPlan::default()
             },
             history,
-            sharded: &survey.sharded,
-            with_kept_changes: &survey.with_kept_changes,
+            survey,
+            staying: BTreeMap::new(),
             start,
             end,
             at_end: end.names_by_uuid(),
@@ -118,6 +131,15 @@ impl CatalogPlan {
         Ok(planner.plan)
     }
 
+    /// The points in time at which a rename replaced the documents of a name. The plan reads the new ones.
+    pub fn replacements(&self) -> Vec<(Ts, Namespace)> {
+        let of = |fate: &Fate| {
+            let drops = fate.drops.iter().filter(|dropped| dropped.is_replaced);
+            Vec::from_iter(drops.map(|dropped| (dropped.at, fate.name.clone())))
+        };
+        self.fates.values().flatten().flat_map(of).collect()
+    }
+
     /// The existing collections that get documents.
     pub fn names(&self) -> Result<Namespaces, Refusal> {
         named(self.fates.values().flatten().flat_map(|fate| &fate.known_as))
@@ -127,8 +149,9 @@ impl CatalogPlan {
 struct Planner<'a> {
     plan: CatalogPlan,
     history: Vec<&'a (Event, bool)>,
-    sharded: &'a BTreeSet<CollectionUuid>,
-    with_kept_changes: &'a BTreeSet<CollectionUuid>,
+    survey: &'a Survey<'a>,
+    /// The selected renames whose collections keep their new names.
+    staying: BTreeMap<CollectionUuid, &'a Event>,
     start: &'a Dataset,
     end: &'a Dataset,
     /// The names at the end, and after the renames of this plan.
@@ -150,6 +173,12 @@ impl<'a> Planner<'a> {
             .iter()
             .copied()
             .find(|(event, _)| (event.collection, event.operation) == (uuid, Operation::Create))
+    }
+
+    /// Whether a collection was created under a name after a position.
+    fn is_new(&self, uuid: CollectionUuid, name: &Namespace, after: Ts) -> bool {
+        self.creation(uuid)
+            .is_some_and(|(event, _)| event.namespace == *name && event.at > after)
     }
 
     fn holder(&self, name: &Namespace) -> Option<CollectionUuid> {
@@ -179,6 +208,10 @@ impl<'a> Planner<'a> {
     }
 
     fn restore(&self, name: &Namespace) -> String {
+        if name.db == "admin" {
+            let at = self.start.at;
+            return format!("`headwater restore --at {at} --all-users --to-dir ./dump` gives the users and roles");
+        }
         let name = Namespace::new(
             &name.db,
             name.coll.trim_start_matches(headwater_oplog::collection::BUCKETS),
@@ -187,6 +220,12 @@ impl<'a> Planner<'a> {
             "`headwater restore --at {} --ns-include {name}` restores the whole collection",
             self.start.at
         )
+    }
+
+    /// Whether a rename dropped another collection, and that drop is selected.
+    fn replaces(&self, rename: &Event) -> bool {
+        let is_of_it = |drop: &&Event| drop.at == rename.at && Some(&drop.namespace) == rename.renamed_to.as_ref();
+        self.selected(Operation::Drop).iter().any(is_of_it)
     }
 
     /// Takes renames back, the last one first.
@@ -201,25 +240,57 @@ impl<'a> Planner<'a> {
                 .find(|first| first.collection == uuid)
                 .map(|first| &first.namespace);
             let now = self.names.get(&uuid).copied();
-            if redefined(event)
-                .and_then(|it| it.before.as_ref())
-                .is_some_and(PointInTimeCollection::is_temporary)
-            {
-                self.plan.fates.insert(uuid, None);
-                if now.is_none() {
+            let is_gone = self
+                .selected(Operation::Drop)
+                .iter()
+                .any(|drop| drop.collection == uuid);
+            let is_written = self
+                .survey
+                .written_until
+                .get(&uuid)
+                .is_some_and(|last| *last > event.at);
+            let is_taken = self
+                .holder(old)
+                .is_some_and(|holder| self.is_new(holder, old, event.at));
+            let is_only = renames
+                .iter()
+                .all(|other| other.collection != uuid || other.namespace == *old);
+            // A cluster shows a rename only later, so the documents that it brought cannot be read.
+            let (replaces, can_stay) = (self.replaces(event), self.end.members.len() == 1);
+            if is_temporary(event) {
+                if replaces && can_stay && (now == Some(new) || is_gone) {
+                    self.staying.insert(uuid, event);
                     continue;
                 }
-                self.conflict(
-                    new,
-                    "it is the result of $out or a similar command; drop it manually, and run the undo again"
-                        .to_owned(),
-                );
+                self.plan.fates.insert(uuid, None);
+                if now.is_some() {
+                    let detail = "it is the result of $out or a similar command; save what was written to it since, drop \
+                                  it, and run the undo again";
+                    self.conflict(new, detail.to_owned());
+                }
             } else if now == oldest || now == Some(old) {
+            } else if is_only && !is_gone && !replaces && (is_written || is_taken) {
+                self.staying.insert(uuid, event);
+                if now == Some(new) {
+                    let handle = handle(new);
+                    let why = if is_written {
+                        "it has later writes"
+                    } else {
+                        "its old name is in use"
+                    };
+                    let detail = format!("{why}, so its documents are copied to {old}; afterwards run {handle}.drop()");
+                    self.conflict(new, detail);
+                }
+            } else if now == Some(new) && is_only && can_stay && replaces && (is_written || is_taken) {
+                self.staying.insert(uuid, event);
             } else if now != Some(new) {
                 self.conflict(
                     new,
                     format!("it was dropped or renamed again after its rename from {old}"),
                 );
+            } else if is_written {
+                let restore = self.restore(old);
+                self.conflict(new, format!("a rename back would carry later writes away; {restore}"));
             } else if self.holder(old).is_some() {
                 self.conflict(
                     new,
@@ -232,7 +303,8 @@ impl<'a> Planner<'a> {
         }
         // A collection that is gone, and whose creation and documents are all selected, needs nothing.
         for event in self.selected(Operation::Create) {
-            if !self.names.contains_key(&event.collection) && !self.with_kept_changes.contains(&event.collection) {
+            let is_gone = !self.names.contains_key(&event.collection) && !self.staying.contains_key(&event.collection);
+            if is_gone && !self.survey.with_kept_changes.contains(&event.collection) {
                 self.plan.fates.insert(event.collection, None);
             }
         }
@@ -245,6 +317,17 @@ impl<'a> Planner<'a> {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
+        for (uuid, event) in &self.staying {
+            self.plan.fates.insert(*uuid, None);
+            let (of, after) = (None, event.at);
+            self.plan.followed.insert(*uuid, Continuation { of, after });
+            if !is_temporary(event) {
+                by_name.entry(&event.namespace).or_default().push(event);
+            }
+        }
+        by_name
+            .values_mut()
+            .for_each(|drops| drops.sort_by_key(|event| event.at));
         by_name
             .into_iter()
             .try_for_each(|(name, drops)| self.bring_back(name, &drops))
@@ -255,12 +338,17 @@ impl<'a> Planner<'a> {
         let old = before(drops[0])?;
         let present = holder.map(|uuid| self.present(uuid)).transpose()?.flatten();
         let successors: Vec<_> = drops[1..].iter().map(|event| event.collection).chain(holder).collect();
-        let is_new = |uuid: &CollectionUuid| {
-            self.creation(*uuid)
-                .is_some_and(|(event, _)| event.namespace == *name && event.at > drops[0].at)
+        let arrival = |uuid: &CollectionUuid| {
+            let rename = self
+                .staying
+                .get(uuid)
+                .filter(|event| event.renamed_to.as_ref() == Some(name));
+            rename.map(|event| event.at)
         };
+        let arrivals: Vec<_> = successors.iter().map(arrival).collect();
+        let is_new = |uuid: &CollectionUuid| self.is_new(*uuid, name, drops[0].at) || arrival(uuid).is_some();
         let obstacle = match &present {
-            _ if self.sharded.contains(&uuid)
+            _ if self.survey.sharded.contains(&uuid)
                 || self
                     .start
                     .names_by_uuid()
@@ -270,18 +358,29 @@ impl<'a> Planner<'a> {
                 Some("it was sharded")
             }
             _ if !successors.iter().all(is_new) => Some("another collection was renamed to its name"),
-            Some(present) if differ((&old.options, &[]), (&present.options, &[])) => {
-                Some("it was created again with other options")
-            }
+            Some(present) => unwritable(present),
             _ => None,
         };
         if let Some(obstacle) = unwritable(old).or(obstacle) {
             self.conflict(name, format!("{obstacle}; {}", self.restore(name)));
             return Ok(());
         }
-        for successor in successors {
-            self.plan.followed.insert(successor, uuid);
-            self.plan.fates.insert(successor, None);
+        for (successor, arrival) in successors.into_iter().zip(&arrivals) {
+            let (of, after) = (Some(uuid), arrival.unwrap_or(Ts::ZERO));
+            self.plan.followed.insert(successor, Continuation { of, after });
+            // A collection that came by a rename may have a fate under its old name.
+            if arrival.is_none() {
+                self.plan.fates.insert(successor, None);
+            }
+        }
+        if let Some(present) = &present {
+            self.compare_options(old, present);
+            // An application's insert creates no index, but another collection brings its own.
+            let is_own = |index: &&Document| old.indexes.iter().any(|own| name_of(own) == name_of(index));
+            let foreign = present.indexes.iter().filter(|index| !is_own(index));
+            for index in foreign.filter(|_| arrivals.iter().any(Option::is_some)) {
+                self.keep_index(name, &name_of(index));
+            }
         }
         if !holds_views(name) {
             self.plan
@@ -293,11 +392,15 @@ impl<'a> Planner<'a> {
             });
             old.indexes.iter().for_each(|index| self.index(&present, index));
         }
-        self.warn_of_expiry(old);
         let fate = Fate {
             name: name.clone(),
             known_as: holder.map(|holder| self.at_end[&holder].clone()),
-            drops: drops.iter().map(|event| event.at).collect(),
+            drops: Vec::from_iter(drops.iter().map(|event| Dropped {
+                at: event.at,
+                is_selected: true,
+                is_replaced: arrivals.contains(&Some(event.at)),
+            })),
+            expiry: Expiry::of(old),
             obstacle: None,
         };
         self.plan.fates.insert(uuid, Some(fate));
@@ -328,18 +431,54 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn warn_of_expiry(&mut self, of: &PointInTimeCollection) {
-        if of
-            .indexes
-            .iter()
-            .chain([&of.options])
-            .any(|spec| spec.contains_key("expireAfterSeconds"))
-        {
-            let name = &of.namespace;
-            self.plan.remarks.push(format!(
-                "{name} has a TTL index: the server deletes expired documents again"
-            ));
+    fn keep_index(&mut self, name: &Namespace, index: &str) {
+        let (handle, index) = (handle(name), serde_json::Value::from(index));
+        self.conflict(
+            name,
+            format!("an undo does not drop indexes; run {handle}.dropIndex({index})"),
+        );
+    }
+
+    /// Leaves other options to a person, since `collMod` needs more than the role `readWrite`.
+    fn compare_options(&mut self, old: &PointInTimeCollection, present: &PointInTimeCollection) {
+        if !differ((&old.options, &[]), (&present.options, &[])) {
+            return;
         }
+        let (name, options) = (&present.namespace, &old.options);
+        let mut validation = doc! { "validator": {}, "validationLevel": "strict", "validationAction": "error" };
+        let [was, is] = [old, present].map(|one| {
+            let others = one.options.clone().into_iter();
+            Document::from_iter(others.filter(|(option, _)| !validation.contains_key(option)))
+        });
+        let detail = if differ((&was, &[]), (&is, &[])) {
+            format!(
+                "its options were {options}, and differ now; run collMod manually, or {}",
+                self.restore(name)
+            )
+        } else {
+            let mut command = doc! { "collMod": &name.coll };
+            validation.extend(options.clone());
+            command.extend(validation.into_iter().filter(|(option, _)| !was.contains_key(option)));
+            let text = |value: Bson| value.into_relaxed_extjson();
+            let (db, command) = (text(name.db.as_str().into()), text(command.into()));
+            format!(
+                "its validator differs; run collMod: db.getSiblingDB({db}).runCommand(EJSON.deserialize({command}))"
+            )
+        };
+        self.conflict(name, detail);
+    }
+
+    /// The collections that continue one whose drops are not selected, if earlier runs took back each of these drops.
+    fn brought_back(&self, uuid: CollectionUuid) -> Option<Vec<(Ts, CollectionUuid)>> {
+        let (mut chain, mut last) = (Vec::new(), uuid);
+        let events = || self.history.iter().map(|(event, _)| event);
+        while let Some(drop) = events().find(|event| (event.collection, event.operation) == (last, Operation::Drop)) {
+            self.survey.intent.runs.values().find(|run| run.covers(drop.at))?;
+            let is_next = |event: &&Event| event.operation == Operation::Create && event.namespace == drop.namespace;
+            last = events().filter(is_next).find(|event| event.at > drop.at)?.collection;
+            chain.push((drop.at, last));
+        }
+        Some(chain)
     }
 
     /// Decides about the collections that have no fate yet.
@@ -356,15 +495,25 @@ impl<'a> Planner<'a> {
             if self.plan.fates.contains_key(uuid) {
                 continue;
             }
-            let present = self.present(*uuid)?;
-            present.iter().for_each(|present| self.warn_of_expiry(present));
+            let chain = self.brought_back(*uuid).unwrap_or_default();
+            for (_, successor) in &chain {
+                self.plan.followed.insert(*successor, Continuation::always(*uuid));
+                self.plan.fates.insert(*successor, None);
+            }
+            let holder = chain.last().map_or(*uuid, |(_, last)| *last);
+            let present = self.present(holder)?;
             let obstacle = present
                 .as_ref()
                 .map_or(Some("it was dropped, replaced or resharded later"), unwritable);
             let fate = Fate {
+                expiry: present.as_ref().map(Expiry::of).unwrap_or_default(),
                 name: present.map_or_else(|| first.clone(), |present| present.namespace),
-                known_as: self.at_end.get(uuid).map(|name| (*name).clone()),
-                drops: Vec::new(),
+                known_as: self.at_end.get(&holder).map(|name| (*name).clone()),
+                drops: Vec::from_iter(chain.iter().map(|(at, _)| Dropped {
+                    at: *at,
+                    is_selected: false,
+                    is_replaced: false,
+                })),
                 obstacle: obstacle.map(|obstacle| format!("{obstacle}; {}", self.restore(first))),
             };
             self.plan.fates.insert(*uuid, Some(fate));
@@ -387,23 +536,21 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let (name, indexes) = (&fate.name, redefined(event).map_or(&[][..], |it| &it.indexes));
-            let Some(present) = self.present(event.collection)? else {
+            let present = self.present(event.collection)?;
+            let Some(present) = present.filter(|_| !self.staying.contains_key(&event.collection)) else {
                 self.conflict(
                     name,
                     format!("its definition was changed before its drop; {}", self.restore(name)),
                 );
                 continue;
             };
-            let text = |text: &str| serde_json::Value::from(text);
-            let handle = format!(
-                "db.getSiblingDB({}).getCollection({})",
-                text(&name.db),
-                text(&name.coll)
-            );
             let named = |index: &&Document| indexes.contains(&name_of(index));
             match (event.operation, fate.obstacle) {
                 (Create, _) if holds_views(name) => {}
-                (Create, _) => self.conflict(name, format!("an undo does not drop collections; run {handle}.drop()")),
+                (Create, _) => self.conflict(
+                    name,
+                    format!("an undo does not drop collections; run {}.drop()", handle(name)),
+                ),
                 (DropIndex, Some(obstacle)) if !present.is_capped() => self.conflict(name, obstacle),
                 (DropIndex, _) => {
                     for index in before(event)?.indexes.iter().filter(named) {
@@ -414,29 +561,18 @@ impl<'a> Planner<'a> {
                 (CreateIndex, _) => {
                     let created = present.indexes.iter().filter(named).map(name_of);
                     for index in created.filter(|index| !dropped.contains(&(event.collection, index.clone()))) {
-                        self.conflict(
-                            name,
-                            format!(
-                                "an undo does not drop indexes; run {handle}.dropIndex({})",
-                                text(&index)
-                            ),
-                        );
+                        self.keep_index(name, &index);
                     }
                 }
                 _ => {
                     let old = before(event)?;
-                    if differ((&old.options, &old.indexes), (&present.options, &present.indexes)) {
-                        let changed: Vec<_> = old
-                            .indexes
-                            .iter()
-                            .filter(|index| !present.indexes.contains(index))
-                            .collect();
-                        let (options, changed) = (&old.options, Bson::from(changed));
+                    self.compare_options(old, &present);
+                    if differ((&old.options, &old.indexes), (&old.options, &present.indexes)) {
+                        let changed = old.indexes.iter().filter(|index| !present.indexes.contains(index));
+                        let changed = Bson::from(Vec::from_iter(changed));
                         self.conflict(
                             name,
-                            format!(
-                                "run collMod manually; the options were {options}, and the changed indexes {changed}"
-                            ),
+                            format!("run collMod manually; the changed indexes were {changed}"),
                         );
                     }
                 }
@@ -444,6 +580,16 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
+
+/// A collection in the syntax of mongosh.
+fn handle(name: &Namespace) -> String {
+    let [db, collection] = [&name.db, &name.coll].map(|text| serde_json::Value::from(text.as_str()));
+    format!("db.getSiblingDB({db}).getCollection({collection})")
+}
+
+fn is_temporary(event: &Event) -> bool {
+    before(event).is_ok_and(PointInTimeCollection::is_temporary)
 }
 
 fn redefined(event: &Event) -> Option<&Redefined> {

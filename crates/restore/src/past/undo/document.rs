@@ -14,7 +14,14 @@ use super::Intent;
 use super::merge::{Conflict, Rules, merge, with_field_of};
 use crate::past::journal::Step;
 use crate::past::replay::Origin;
-use crate::past::runs::RunId;
+use crate::past::runs::{Run, RunId};
+
+/// A document before the first kept change that a run may have taken back.
+struct Checkpoint {
+    present: Option<Bytes>,
+    wanted: Option<Bytes>,
+    conflict: Option<Conflict>,
+}
 
 /// One document, up to some change.
 pub(super) struct Course<'a> {
@@ -42,6 +49,9 @@ pub(super) struct Course<'a> {
     pub is_replaced: bool,
     /// The runs that took the selected changes back.
     repairs: BTreeSet<RunId>,
+    checkpoints: BTreeMap<RunId, Checkpoint>,
+    /// The number of changes that only the filters leave out.
+    pub filtered: u64,
 }
 
 impl<'a> Course<'a> {
@@ -62,13 +72,18 @@ impl<'a> Course<'a> {
             is_merged: false,
             is_replaced: false,
             repairs: BTreeSet::new(),
+            checkpoints: BTreeMap::new(),
+            filtered: 0,
         }
     }
 
-    /// A selected drop deletes the document.
-    pub fn drop_at(&mut self, at: Ts) {
-        if self.present.is_some() {
-            self.select(at, None);
+    /// A drop deletes the document. If another collection took the name at once, the document of that one replaces it.
+    pub fn drop_at(&mut self, at: Ts, is_selected: bool, after: Option<Bytes>) {
+        self.sample = self.sample.take().or_else(|| after.clone());
+        match is_selected {
+            _ if self.present == after => {}
+            true => self.select(at, after),
+            false => self.keep(at, None, after),
         }
     }
 
@@ -94,7 +109,10 @@ impl<'a> Course<'a> {
                 }
                 self.select(step.at, after);
             } else {
-                self.keep(&step, after);
+                self.filtered += u64::from(is_candidate);
+                self.is_replaced |=
+                    !is_of_run && self.wanted != self.present && matches!(step.record, Record::Document { .. });
+                self.keep(step.at, step.origin, after);
             }
         }
         Ok(())
@@ -123,17 +141,51 @@ impl<'a> Course<'a> {
             }
         }
         self.present = after;
+        self.checkpoints.clear();
     }
 
-    fn keep(&mut self, step: &Step, after: Option<Bytes>) {
+    /// Cancels the write of a run against the other mistake that it took back: all changes since before that mistake count as one.
+    /// Returns whether that has settled the write.
+    fn cancel(&mut self, run: &Run, after: &Option<Bytes>) -> bool {
+        let Some(earlier) = self.checkpoints.get(&run.id) else {
+            return false;
+        };
+        // A run whose time includes the selection may have taken back either.
+        let is_of_other = run.since >= self.last_selected;
+        let rules = Rules {
+            is_repair: !is_of_other,
+            counters: if is_of_other { self.rules.counters } else { &[] },
+            ..self.rules
+        };
+        let (wanted, conflict) = merge([&earlier.present, after, &earlier.wanted].map(Option::as_ref), rules);
+        let is_settled = is_of_other || conflict.is_none() && *after != self.wanted;
+        if is_settled {
+            self.conflict = earlier.conflict.clone().or(conflict);
+            (self.wanted, self.present) = (wanted, after.clone());
+        }
+        is_settled
+    }
+
+    fn keep(&mut self, at: Ts, origin: Option<Origin>, after: Option<Bytes>) {
         let Some(selected_at) = self.selected_at else {
             (self.wanted, self.present) = (after.clone(), after);
             return;
         };
-        let run = self.intent.run_of(step.origin);
+        let run = self.intent.run_of(origin);
         if run.is_some_and(|run| run.reverts.iter().any(|id| self.repairs.contains(id))) {
             // The undo of an undo makes the mistake again.
             return self.skip(after);
+        }
+        for run in self.intent.runs.values().filter(|run| run.covers(at)) {
+            self.checkpoints.entry(run.id).or_insert_with(|| Checkpoint {
+                present: self.present.clone(),
+                wanted: self.wanted.clone(),
+                conflict: self.conflict.clone(),
+            });
+        }
+        self.is_merged = true;
+        if run.is_some_and(|run| self.cancel(run, &after)) {
+            return;
         }
         let repair =
             run.filter(|run| run.since < selected_at && selected_at <= run.until && self.wanted != self.present);
@@ -149,9 +201,10 @@ impl<'a> Course<'a> {
             if let Some(run) = repair {
                 self.repairs.insert(run.id);
                 self.conflict = None;
+                self.checkpoints.clear();
             } else if run.is_none()
                 && matches!(
-                    step.origin,
+                    origin,
                     Some(Origin {
                         is_transaction: true,
                         ..
@@ -162,9 +215,6 @@ impl<'a> Course<'a> {
                 rules.counters = &[];
             }
         }
-        self.is_merged = true;
-        self.is_replaced |=
-            run.is_none() && self.wanted != self.present && matches!(step.record, Record::Document { .. });
         let (wanted, conflict) = merge([&self.present, &after, &self.wanted].map(Option::as_ref), rules);
         self.conflict = self.conflict.take().or(conflict);
         (self.wanted, self.present) = (wanted, after);

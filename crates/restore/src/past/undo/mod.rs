@@ -10,6 +10,7 @@
 mod apply;
 mod catalog;
 mod document;
+mod expiry;
 mod merge;
 mod plan;
 mod survey;

@@ -13,7 +13,7 @@ use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
 use headwater_query::KeyRange;
 use headwater_store::blocks::Blocks;
 
-use super::catalog::{Action, CatalogPlan, Fate};
+use super::catalog::{Action, CatalogPlan, Dropped, Fate};
 use super::document::Course;
 use super::merge::Conflict;
 use super::{Survey, holds_views};
@@ -26,6 +26,9 @@ use crate::past::writer::graph::Graph;
 use crate::past::writer::plan::{Destination, Planner, Write};
 use crate::past::{Lines, json};
 use crate::source::PointInTimeView;
+
+/// The example is the first of so many writes that changes more than a type or the order of fields.
+const EXAMPLE_CANDIDATES: u64 = 100;
 
 /// What an undo will do.
 pub struct UndoPlan {
@@ -46,11 +49,13 @@ pub struct UndoPlan {
 
 impl UndoPlan {
     /// `start` must have the documents of [`Histories::names`], and in a cluster `end` those of [`CatalogPlan::names`].
+    /// `replacements` has those of [`CatalogPlan::replacements`].
     pub async fn new(
         survey: &Survey<'_>,
         histories: &Histories,
         catalog: CatalogPlan,
         [start, end]: [&Dataset; 2],
+        replacements: &BTreeMap<Ts, Dataset>,
         scratch: &Arc<dyn Blocks>,
     ) -> Result<UndoPlan, Refusal> {
         let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
@@ -65,6 +70,10 @@ impl UndoPlan {
             planner: Planner::new(scratch),
             conflicts: Spool::new(scratch),
             replaced: 0,
+            revived: 0,
+            expired: BTreeMap::new(),
+            has_clear_example: false,
+            replacements,
             tied: Spool::new(scratch),
             ties: Graph::default(),
             transactions: BTreeMap::new(),
@@ -118,6 +127,12 @@ struct Draft<'a> {
     conflicts: Spool,
     /// Documents that an application replaced while they were damaged.
     replaced: u64,
+    /// Documents that return although they did not exist at the begin.
+    revived: u64,
+    /// Documents that a TTL index deletes again.
+    expired: BTreeMap<Namespace, u64>,
+    has_clear_example: bool,
+    replacements: &'a BTreeMap<Ts, Dataset>,
     /// The writes for selected transactions, by whether they keep later changes. They wait until all conflicts are known.
     tied: Spool,
     /// Ties the documents of each selected transaction.
@@ -140,33 +155,65 @@ impl Draft<'_> {
         let destination = self
             .planner
             .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
-        let (is_dropped, mut at_start) = (!fate.drops.is_empty(), start.by_key_of(name)?);
+        let (is_dropped, mut at_start) = (
+            fate.drops.iter().any(|dropped| dropped.is_selected),
+            start.by_key_of(name)?,
+        );
         // Only the chunks show which shard's changes count, so the result is compared with what a router sees at the end.
         let sharded = fate.known_as.as_ref().filter(|name| end.chunks(name).is_some());
         let mut at_end = end.by_key_of(sharded)?;
-        let mut all = name
-            .filter(|_| is_dropped)
-            .map(|name| start.in_order(name, KeyRange::ALL, None))
-            .transpose()?;
-        let (mut stored, mut changed) = (None::<(DocumentKey, Bytes)>, reader.next_document(uuid).await?);
+        // The documents at the begin, and then those that replaced them at each drop.
+        let mut scans = vec![name.filter(|_| is_dropped).map(|name| (start, name))];
+        scans.extend(fate.drops.iter().map(|dropped| {
+            let replacement = self.replacements.get(&dropped.at).filter(|_| dropped.is_replaced);
+            replacement.map(|dataset| (dataset, &fate.name))
+        }));
+        let scans = scans.into_iter().map(|scan| {
+            scan.map(|(dataset, name)| dataset.in_order(name, KeyRange::ALL, None))
+                .transpose()
+        });
+        let mut scans: Vec<_> = scans.collect::<Result<_, _>>()?;
+        let mut stored = vec![None::<(DocumentKey, Bytes)>; scans.len()];
+        let mut changed = reader.next_document(uuid).await?;
         loop {
-            if let (None, Some(all)) = (&stored, &mut all) {
-                stored = all.next().await?.map(|((key, _), document)| (key, document));
+            for (next, scan) in stored.iter_mut().zip(&mut scans) {
+                if let (None, Some(scan)) = (&next, scan) {
+                    *next = scan.next().await?.map(|((key, _), document)| (key, document));
+                }
             }
-            let Some(key) = stored.iter().map(|(key, _)| key).chain(&changed).min().cloned() else {
+            let Some(key) = stored
+                .iter()
+                .flatten()
+                .map(|(key, _)| key)
+                .chain(&changed)
+                .min()
+                .cloned()
+            else {
                 return Ok(());
             };
+            let states = stored
+                .iter_mut()
+                .map(|next| Some(next.take_if(|(next, _)| *next == key)?.1));
+            let states: Vec<Option<Bytes>> = states.collect();
             let has_changes = changed.as_ref() == Some(&key);
             if is_dropped || reader.may_be_selected().await? {
                 let found = match is_dropped {
-                    true => Vec::from_iter(stored.take_if(|(next, _)| *next == key).map(|(_, document)| document)),
+                    true => Vec::from_iter(states[0].clone()),
                     false => at_start.get(&key).await?,
                 };
                 let mut course = Course::new(self.survey.intent, &key, &found);
-                follow(&mut course, has_changes.then_some(&mut *reader), &fate.drops).await?;
+                follow(
+                    &mut course,
+                    has_changes.then_some(&mut *reader),
+                    &fate.drops,
+                    &states[1..],
+                )
+                .await?;
                 if course.selected_at.is_some() {
                     self.view.changes += course.changes;
                     course.is_ambiguous |= sharded.is_some() && at_end.get(&key).await? != course.present.as_slice();
+                    let returns = course.present.is_none() && course.wanted.is_some();
+                    self.revived += u64::from(returns && found.is_empty());
                     self.document(course, fate, destination).await?;
                 }
             }
@@ -213,6 +260,13 @@ impl Draft<'_> {
             return Ok(());
         }
         self.replaced += u64::from(course.is_replaced);
+        if course
+            .wanted
+            .as_ref()
+            .is_some_and(|wanted| fate.expiry.is_due(wanted, self.survey.end))
+        {
+            *self.expired.entry(fate.name.clone()).or_default() += 1;
+        }
         let write = Write {
             number,
             destination,
@@ -228,8 +282,12 @@ impl Draft<'_> {
     async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), Refusal> {
         self.view.write += 1;
         self.view.merged += u64::from(is_merged);
-        if self.view.example.is_none() {
-            self.view.example = Some(json::example(self.planner.name(write), [&write.present, &write.wanted]));
+        if !self.has_clear_example && self.view.write <= EXAMPLE_CANDIDATES {
+            let states = [&write.present, &write.wanted];
+            self.has_clear_example = json::differ_in_value(states);
+            if self.has_clear_example || self.view.example.is_none() {
+                self.view.example = Some(json::example(self.planner.name(write), states));
+            }
         }
         self.planner.add(write).await
     }
@@ -320,27 +378,39 @@ impl Draft<'_> {
                 self.replaced,
                 "documents that were replaced later, with the damaged values still in them, are corrected too",
             ),
+            (
+                self.revived,
+                "documents return that did not exist at --since; if the mistake inserted them, select those inserts too",
+            ),
         ] {
             self.catalog
                 .remarks
                 .extend((count > 0).then(|| format!("{what}: {count}")));
         }
+        self.catalog.remarks.extend(self.expired.iter().map(|(name, count)| {
+            format!("a TTL index of {name} deletes expired documents again within a minute: {count}")
+        }));
         self.catalog.remarks.extend(self.survey.warnings());
     }
 }
 
-/// Takes a document through its changes, and through the drops between them.
-async fn follow(course: &mut Course<'_>, mut reader: Option<&mut Reader<'_>>, drops: &[Ts]) -> Result<(), Refusal> {
-    let mut drops = drops.iter().peekable();
+/// Takes a document through its changes, and through the drops between them. `replacements` has the document after each drop.
+pub(super) async fn follow(
+    course: &mut Course<'_>,
+    mut reader: Option<&mut Reader<'_>>,
+    drops: &[Dropped],
+    replacements: &[Option<Bytes>],
+) -> Result<(), Refusal> {
+    let mut drops = drops.iter().zip(replacements).peekable();
     while let Some(reader) = &mut reader {
         let steps = reader.next_commit().await?;
         let Some(first) = steps.first() else { break };
-        while let Some(at) = drops.next_if(|at| **at < first.at) {
-            course.drop_at(*at);
+        while let Some((dropped, after)) = drops.next_if(|(dropped, _)| dropped.at < first.at) {
+            course.drop_at(dropped.at, dropped.is_selected, after.clone());
         }
         course.commit(steps)?;
     }
-    drops.for_each(|at| course.drop_at(*at));
+    drops.for_each(|(dropped, after)| course.drop_at(dropped.at, dropped.is_selected, after.clone()));
     Ok(())
 }
 

@@ -53,7 +53,7 @@ pub struct Survey<'a> {
     pub(super) intent: &'a Intent,
     pub(super) since: Ts,
     pub(super) until: Ts,
-    end: Ts,
+    pub(super) end: Ts,
     /// The changes of definitions, each with whether it is selected.
     pub(super) definitions: Vec<(Event, bool)>,
     /// The number of changes of each transaction in the selected time.
@@ -62,6 +62,8 @@ pub struct Survey<'a> {
     pub(super) sharded: BTreeSet<CollectionUuid>,
     /// The collections with a change of a document that is not selected.
     pub(super) with_kept_changes: BTreeSet<CollectionUuid>,
+    /// The last such change of each collection that no run made.
+    pub(super) written_until: BTreeMap<CollectionUuid, Ts>,
     /// The earlier runs whose writes the options would select.
     spared: BTreeSet<String>,
     selected: BTreeSet<Shape>,
@@ -80,6 +82,7 @@ impl<'a> Survey<'a> {
             transactions: BTreeMap::new(),
             sharded: BTreeSet::new(),
             with_kept_changes: BTreeSet::new(),
+            written_until: BTreeMap::new(),
             spared: BTreeSet::new(),
             selected: BTreeSet::new(),
             nearby: BTreeMap::new(),
@@ -136,6 +139,10 @@ impl<'a> Survey<'a> {
             )?;
         } else if !is_candidate {
             self.with_kept_changes.insert(event.collection);
+            if self.intent.run_of(event.origin).is_none() {
+                let last = self.written_until.entry(event.collection).or_insert(event.at);
+                *last = event.at.max(*last);
+            }
         }
         journal.add(event, member, is_candidate).await
     }

@@ -3,7 +3,10 @@
 //! A batch is one transaction that reads its documents and then writes them. That is the compare-and-set: an application's
 //! write in between aborts the transaction, and a later one waits for it. A condition in the query could not do this, since it
 //! takes `1.0` for `1`. A batch that fails is halved until the unit that causes it is known.
+//!
+//! Inserts are several times faster without a transaction, so only those that fail there get one.
 
+mod commands;
 pub(super) mod graph;
 pub(super) mod plan;
 mod session;
@@ -16,10 +19,11 @@ use bytes::Bytes;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::Refusal;
+use tokio::time::Instant;
 
 use super::spool::{Sorted, Spool};
 pub use plan::Writes;
-use plan::{Unit, Write, sequence};
+use plan::{Tried, Unit, Write, sequence};
 pub use session::Session;
 use session::{Found, Setback};
 
@@ -99,7 +103,7 @@ impl Round<'_> {
         purpose: &mut impl Purpose,
     ) -> Result<(), Refusal> {
         let (mut rows, mut waiting) = (units.read(), VecDeque::new());
-        let (mut most, mut contended, mut failed) = (limits::WRITE_BATCH_DOCUMENTS, 0, 0);
+        let (mut most, mut contended, mut failed) = (limits::WRITE_BATCH_FIRST_DOCUMENTS, 0, 0);
         loop {
             let (mut batch, mut count, mut bytes) = (Vec::<Unit>::new(), 0, 0);
             while count < most && bytes < limits::WRITE_BATCH_BYTES {
@@ -119,11 +123,20 @@ impl Round<'_> {
             if batch.is_empty() {
                 return Ok(());
             }
-            let attempt = self.transact(&batch, session, purpose).await;
-            if attempt.is_err() {
-                session.abort().await;
+            if let Some(left) = self.insert(&mut batch, session, purpose).await? {
+                most = (most * 2).min(limits::WRITE_BATCH_DOCUMENTS);
+                waiting = left.into_iter().chain(waiting).collect();
+                continue;
             }
-            most = if attempt.is_ok() { most * 2 } else { count.min(most) / 2 }.clamp(1, limits::WRITE_BATCH_DOCUMENTS);
+            let began = Instant::now();
+            let attempt = self.transact(&batch, session, purpose).await;
+            most = match &attempt {
+                Ok(_) => next_size(most, began.elapsed()),
+                Err(_) => {
+                    session.abort().await;
+                    (count.min(most) / 2).max(1)
+                }
+            };
             if let Err(Setback::Rejected(_, Some(number))) = &attempt {
                 let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
                 waiting = others.chain(waiting).collect();
@@ -145,14 +158,52 @@ impl Round<'_> {
                 }
             };
             (contended, failed) = (0, 0);
-            for (write, outcome) in writes_of(&batch).into_iter().zip(outcomes) {
-                self.has_written |= matches!(outcome, Outcome::Written);
-                purpose
-                    .record(&self.writes.destinations[write.destination].name, write, outcome)
-                    .await?;
-            }
-            purpose.report().await?;
+            self.record(&batch, outcomes, purpose).await?;
         }
+    }
+
+    async fn record<P: Purpose>(
+        &mut self,
+        batch: &[Unit],
+        outcomes: Vec<Outcome<P::Conflict>>,
+        purpose: &mut P,
+    ) -> Result<(), Refusal> {
+        for (write, outcome) in writes_of(batch).into_iter().zip(outcomes) {
+            self.has_written |= matches!(outcome, Outcome::Written);
+            purpose
+                .record(&self.writes.destinations[write.destination].name, write, outcome)
+                .await?;
+        }
+        purpose.report().await
+    }
+
+    /// Writes a batch without a transaction if it has only plain inserts. Returns the units that need a transaction after all.
+    async fn insert(
+        &mut self,
+        batch: &mut Vec<Unit>,
+        session: &mut Session<'_>,
+        purpose: &mut impl Purpose,
+    ) -> Result<Option<Vec<Unit>>, Refusal> {
+        let destinations = &self.writes.destinations;
+        if batch.iter().any(|unit| unit.plain_insert(destinations).is_none()) {
+            return Ok(None);
+        }
+        for units in batch.chunk_by_mut(|a, b| a.writes[0].destination == b.writes[0].destination) {
+            let documents = units.iter().filter_map(|unit| unit.plain_insert(destinations).cloned());
+            let to = &destinations[units[0].writes[0].destination];
+            let rejected = session.insert(to, &Vec::from_iter(documents)).await;
+            for (number, unit) in units.iter_mut().enumerate() {
+                unit.tried = match &rejected {
+                    None => Tried::Unknown,
+                    Some(rejected) if rejected.contains(&number) => Tried::Rejected,
+                    Some(_) => Tried::Never,
+                };
+            }
+        }
+        let left = batch.extract_if(.., |unit| unit.tried != Tried::Never).collect();
+        let outcomes = batch.iter().map(|_| Outcome::Written).collect();
+        self.record(batch, outcomes, purpose).await?;
+        Ok(Some(left))
     }
 
     /// The outcomes of a rejected unit: none yet, if another round follows.
@@ -181,6 +232,12 @@ impl Round<'_> {
         let found = session.read(&writes_of(batch), destinations).await?;
         let (mut outcomes, mut writes) = (Vec::new(), Vec::new());
         for unit in batch {
+            if let (Tried::Unknown, [write]) = (unit.tried, &unit.writes[..])
+                && self.live(write, &found).first() == write.wanted.as_ref()
+            {
+                outcomes.push(Outcome::Written);
+                continue;
+            }
             let decided: Vec<_> = unit
                 .writes
                 .iter()
@@ -202,13 +259,17 @@ impl Round<'_> {
         Ok(outcomes)
     }
 
+    /// The live documents with the `_id` of a write.
+    fn live<'f>(&self, write: &Write, found: &'f Found) -> &'f [Bytes] {
+        let key = DocumentKey::of_document(write.document()).ok();
+        key.and_then(|key| found.get(&(write.destination, key)))
+            .map_or(&[], Vec::as_slice)
+    }
+
     /// A write as it applies to the live document.
     fn decide<P: Purpose>(&self, write: &Write, found: &Found, purpose: &P) -> Result<Write, P::Conflict> {
         let to = &self.writes.destinations[write.destination];
-        let key = DocumentKey::of_document(write.document()).ok();
-        let found = key
-            .and_then(|key| found.get(&(write.destination, key)))
-            .map_or(&[][..], Vec::as_slice);
+        let found = self.live(write, found);
         let live = found
             .iter()
             .find(|live| to.shard_key(live) == to.shard_key(write.document()));
@@ -227,4 +288,31 @@ impl Round<'_> {
 
 fn writes_of(batch: &[Unit]) -> Vec<&Write> {
     batch.iter().flat_map(|unit| &unit.writes).collect()
+}
+
+/// The size of the next transaction, after one that has committed.
+fn next_size(size: usize, took: Duration) -> usize {
+    let aim = Duration::from_millis(limits::WRITE_BATCH_MILLISECONDS);
+    let fitting = (size as f64 * aim.div_duration_f64(took)) as usize;
+    fitting
+        .clamp(limits::WRITE_BATCH_FIRST_DOCUMENTS, limits::WRITE_BATCH_DOCUMENTS)
+        .min(size * 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transactions_grow_only_while_they_are_quick() {
+        for (size, milliseconds, wanted) in [
+            (1, 900, 2),
+            (100, 0, 200),
+            (800, 50, 1000),
+            (1000, 500, 500),
+            (200, 5000, 100),
+        ] {
+            assert_eq!(next_size(size, Duration::from_millis(milliseconds)), wanted);
+        }
+    }
 }

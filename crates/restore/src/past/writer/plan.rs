@@ -13,7 +13,7 @@ use headwater_store::blocks::Blocks;
 
 use super::graph::Graph;
 use super::unique::UniqueIndex;
-use crate::load::batch::Verb;
+use crate::load::batch::{Verb, has_empty_timestamp};
 use crate::past::dataset::Dataset;
 use crate::past::spool::{Rows, Sorted, Spool, put_part, take_part};
 use crate::routing::Table;
@@ -94,6 +94,13 @@ impl Write {
             takes.extend(new.difference(&old));
         }
         (gives, takes)
+    }
+
+    /// Whether it is an update that needs no other write before it, in a collection where `_id` is unique.
+    pub(super) fn is_plain_update(&self, destinations: &[Destination]) -> bool {
+        self.verb() == Verb::Update
+            && destinations[self.destination].chunks.is_none()
+            && self.moves(destinations).1.is_empty()
     }
 
     /// Its sort key as a unit of its own. Neighbours then share a shard and a command.
@@ -232,7 +239,7 @@ impl Writes {
 
     async fn remarks(&self) -> Result<Vec<String>, Refusal> {
         let (mut rows, mut remarks, mut previous) = (self.units.read(), BTreeSet::new(), Bytes::new());
-        while let Some(Unit { key, writes }) = Unit::read(&mut rows).await? {
+        while let Some(Unit { key, writes, .. }) = Unit::read(&mut rows).await? {
             if key == previous {
                 remarks.insert(
                     "documents that belong together are too many for one transaction, and are written in several",
@@ -254,9 +261,29 @@ impl Writes {
 pub(super) struct Unit {
     pub key: Bytes,
     pub writes: Vec<Write>,
+    pub tried: Tried,
+}
+
+/// What came of an insert without a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tried {
+    Never,
+    Rejected,
+    /// The reply does not tell.
+    Unknown,
 }
 
 impl Unit {
+    /// Its document, if that can be inserted without a transaction: the index on `_id` is then the compare-and-set.
+    pub fn plain_insert(&self, destinations: &[Destination]) -> Option<&Bytes> {
+        let [write] = &self.writes[..] else { return None };
+        let is_plain = self.tried == Tried::Never
+            && write.verb() == Verb::Insert
+            && destinations[write.destination].chunks.is_none();
+        let wanted = write.wanted.as_ref();
+        wanted.filter(|wanted| is_plain && !has_empty_timestamp(wanted))
+    }
+
     /// The next unit, or as much of it as fits into a transaction.
     pub async fn read(rows: &mut Rows<'_>) -> Result<Option<Unit>, Refusal> {
         let Some(key) = rows.peek().await?.cloned() else {
@@ -270,7 +297,8 @@ impl Unit {
             bytes += row.len();
             writes.push(Write::decode(row));
         }
-        Ok(Some(Unit { key, writes }))
+        let tried = Tried::Never;
+        Ok(Some(Unit { key, writes, tried }))
     }
 }
 

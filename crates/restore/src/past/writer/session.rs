@@ -1,21 +1,21 @@
 //! The commands of a writer's transactions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use bytes::Bytes;
-use headwater_model::limits;
+use headwater_model::Namespace;
 use headwater_mongo::message;
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use mongodb::ClientSession;
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
 use mongodb::options::{Acknowledgment, ReadConcern, ReadPreference, WriteConcern};
 
+use super::commands::{Command, commands, id_of};
 use super::plan::{Destination, Write};
 use crate::definitions;
-use crate::load::batch::{self, Verb};
+use crate::load::batch;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::Features;
 use crate::load::target::{MAJORITY_WITHIN, code, error_code, is_unreadable};
@@ -23,8 +23,11 @@ use crate::past::live::LiveDatabase;
 use crate::past::runs::RunId;
 
 const WRITE_CONFLICT: i32 = 112;
+const FAILED_VALIDATION: i32 = 121;
 /// Errors of a whole command that its documents caused: a validator, a transaction too large, a duplicate key.
-const OF_DOCUMENTS: [i32; 4] = [121, 257, 388, code::DUPLICATE_KEY];
+const OF_DOCUMENTS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY];
+/// Errors for `bypassDocumentValidation`: the user lacks the right, or the validation level forbids it (`InvalidOptions`).
+const OF_BYPASSING: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
 
 /// Why a transaction has not committed.
 pub(super) enum Setback {
@@ -32,6 +35,8 @@ pub(super) enum Setback {
     Contended,
     /// The server rejected one of its documents, for this reason. Most replies also show the number of its write.
     Rejected(String, Option<u64>),
+    /// A validator rejected a document, or the server rejected bypassing it. The next attempt differs.
+    Validated,
     /// Another attempt may succeed, as after an election.
     Transient(Refusal),
     Fatal(Refusal),
@@ -50,6 +55,10 @@ pub(super) type Found = BTreeMap<(usize, DocumentKey), Vec<Bytes>>;
 pub struct Session<'a> {
     pub(in crate::past) live: &'a LiveDatabase,
     driver: ClientSession,
+    /// The last `txnNumber`. The driver counts from 0 too, since its client is new and has made no other write.
+    number: i64,
+    /// The collections whose validators have rejected a document, each with whether it may be bypassed.
+    bypasses: BTreeMap<Namespace, bool>,
     pub(in crate::past) features: Features,
     /// The id of the run.
     pub run: RunId,
@@ -69,6 +78,8 @@ impl<'a> Session<'a> {
             run: RunId::of(id.ok_or_else(|| Refusal::internal("the session has no UUID"))?),
             features: Features::of(&live.target.about().await.map_err(|fault| live.explained(fault))?),
             driver,
+            number: 0,
+            bypasses: BTreeMap::new(),
         })
     }
 
@@ -83,7 +94,38 @@ impl<'a> Session<'a> {
             .read_concern(ReadConcern::snapshot())
             .write_concern(concern);
         let begun = begun.selection_criteria(ReadPreference::Primary.into()).await;
+        self.number += i64::from(begun.is_ok());
         begun.map_err(|error| self.setback("a transaction", &error))
+    }
+
+    /// Inserts documents without a transaction. Returns the places of those that the server rejected; `None` if it is not known
+    /// what a majority has.
+    pub(super) async fn insert(&mut self, to: &Destination, documents: &[Bytes]) -> Option<BTreeSet<usize>> {
+        // Only a retryable write has its session in the oplog. An empty transaction takes its number from the driver, and sends
+        // nothing.
+        self.begin().await.ok()?;
+        self.abort().await;
+        let mut command = batch::insert(&self.collection(to), documents).ok()?;
+        command.append(bson::raw::cstr!("txnNumber"), self.number);
+        let database = self.driver.client().database(&to.name.db);
+        let reply = database.run_raw_command(command).session(&mut self.driver).await.ok()?;
+        let errors = reply.get_array("writeErrors").into_iter().flatten();
+        let places = errors.map(|error| {
+            let error = error.as_document()?;
+            let is_final = OF_DOCUMENTS.contains(&error.get_i32("code").ok()?);
+            Some(error.get_i32("index").ok().filter(|_| is_final)? as usize)
+        });
+        let rejected: BTreeSet<usize> = places.collect::<Option<_>>()?;
+        let is_known = written(&reply) == Some(documents.len() - rejected.len());
+        (is_known && !reply.contains_key("writeConcernError")).then_some(rejected)
+    }
+
+    fn collection(&self, to: &Destination) -> DataCollection {
+        DataCollection {
+            bypasses_validation: self.bypasses.get(&to.name) == Some(&true),
+            keeps_empty_timestamps: self.features.keeps_empty_timestamps(),
+            ..DataCollection::ordinary(to.name.clone())
+        }
     }
 
     /// The driver repeats a commit once. If its result is still unknown, the run stops, and the next one finds it in the oplog.
@@ -106,7 +148,8 @@ impl<'a> Session<'a> {
         }
         for (destination, ids) in ids {
             let name = &destinations[destination].name;
-            let find = doc! { "find": &name.coll, "filter": { "_id": { "$in": ids } } };
+            let find =
+                doc! { "find": &name.coll, "batchSize": ids.len() as i32 + 1, "filter": { "_id": { "$in": ids } } };
             let documents = self
                 .find(&name.db, definitions::encode(&find).map_err(Refusal::internal)?)
                 .await;
@@ -133,30 +176,39 @@ impl<'a> Session<'a> {
 
     /// Sends writes in their order.
     pub(super) async fn write(&mut self, writes: &[Write], destinations: &[Destination]) -> Result<(), Setback> {
-        for Command {
-            destination,
-            verb,
-            statements,
-            numbers,
-            ..
-        } in commands(writes, destinations)?
-        {
-            let to = DataCollection {
-                bypasses_validation: false,
-                keeps_empty_timestamps: self.features.keeps_empty_timestamps(),
-                ..DataCollection::ordinary(destinations[destination].name.clone())
-            };
-            let command = batch::in_transaction(&to, verb, &statements).map_err(Refusal::internal)?;
+        for command in commands(writes, destinations)? {
+            let to = self.collection(&destinations[command.destination]);
+            let raw = batch::in_transaction(&to, command.verb, &command.statements).map_err(Refusal::internal)?;
             let database = self.driver.client().database(&to.name.db);
-            let reply = database.run_raw_command(command).session(&mut self.driver).await;
+            let reply = database.run_raw_command(raw).session(&mut self.driver).await;
+            let failure = match &reply {
+                Ok(reply) => first_error(reply).and_then(|error| error.get_i32("code").ok()),
+                Err(error) => error_code(error),
+            };
+            // Documents can be older than their validator. Bypassing it needs a right of its own, so that is tried only now.
+            let bypass = match (failure, self.bypasses.get(&to.name)) {
+                (Some(FAILED_VALIDATION), None) => Some(true),
+                (Some(code), Some(true)) if OF_BYPASSING.contains(&code) => Some(false),
+                _ => None,
+            };
+            if let Some(bypass) = bypass {
+                self.bypasses.insert(to.name, bypass);
+                return Err(Setback::Validated);
+            }
             let reply = reply.map_err(|error| match is_unreadable(&error) {
                 true => Setback::Rejected(
                     "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
                     None,
                 ),
                 false => self.setback(&format!("writing to {}", to.name), &error),
-            })?;
-            check(&reply, &numbers)?;
+            });
+            match reply.and_then(|reply| check(&reply, &command)) {
+                Err(Setback::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
+                    let fix = "a user with the right bypassDocumentValidation, as in the role dbAdmin, can write it";
+                    return Err(Setback::Rejected(format!("{reason}; {fix}"), number));
+                }
+                outcome => outcome?,
+            }
         }
         Ok(())
     }
@@ -173,13 +225,18 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Requires that every statement has written its document.
-fn check(reply: &Document, numbers: &[u64]) -> Result<(), Setback> {
-    if let Some(error) = reply
-        .get_array("writeErrors")
-        .ok()
-        .and_then(|errors| errors.first()?.as_document())
-    {
+fn first_error(reply: &Document) -> Option<&Document> {
+    reply.get_array("writeErrors").ok()?.first()?.as_document()
+}
+
+fn written(reply: &Document) -> Option<usize> {
+    let count = reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n"));
+    count.ok()?.try_into().ok()
+}
+
+/// Requires that every statement has written its documents.
+fn check(reply: &Document, command: &Command) -> Result<(), Setback> {
+    if let Some(error) = first_error(reply) {
         let reason = error.get_str("errmsg").unwrap_or_default().to_owned();
         return Err(match error.get_i32("code").unwrap_or_default() {
             WRITE_CONFLICT => Setback::Contended,
@@ -192,82 +249,12 @@ fn check(reply: &Document, numbers: &[u64]) -> Result<(), Setback> {
                 error
                     .get_i32("index")
                     .ok()
-                    .and_then(|index| numbers.get(index as usize).copied()),
+                    .and_then(|index| *command.numbers.get(index as usize)?),
             ),
         });
     }
-    match reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n")) {
-        Ok(count) if count == numbers.len() as i64 => Ok(()),
-        _ => Err(Setback::Rejected("the write matched no document".to_owned(), None)),
+    match written(reply) == Some(command.documents) {
+        true => Ok(()),
+        false => Err(Setback::Rejected("the write matched no document".to_owned(), None)),
     }
-}
-
-struct Command {
-    destination: usize,
-    verb: Verb,
-    statements: Vec<Bytes>,
-    /// The write of each statement.
-    numbers: Vec<u64>,
-    /// The bytes that it can still take.
-    room: usize,
-}
-
-/// Joins neighbouring statements of one kind. A router takes a change of the shard key only alone.
-fn commands(writes: &[Write], destinations: &[Destination]) -> Result<Vec<Command>, Refusal> {
-    let mut commands: Vec<Command> = Vec::new();
-    for write in writes {
-        let (destination, to) = (write.destination, &destinations[write.destination]);
-        let mut add = |verb, statement: Bytes, is_alone| {
-            let size = if is_alone { usize::MAX } else { statement.len() };
-            match commands.last_mut() {
-                Some(last) if (last.destination, last.verb) == (destination, verb) && size <= last.room => {
-                    last.room -= size;
-                    last.statements.push(statement);
-                    last.numbers.push(write.number);
-                }
-                _ => commands.push(Command {
-                    destination,
-                    verb,
-                    statements: vec![statement],
-                    numbers: vec![write.number],
-                    room: limits::WRITE_BATCH_BYTES.saturating_sub(size),
-                }),
-            }
-        };
-        let Some(wanted) = &write.wanted else {
-            add(Verb::Delete, batch::deletion(&query(to, write.document())?), false);
-            continue;
-        };
-        let moves = to.shard_key(write.document()) != to.shard_key(wanted);
-        match &write.present {
-            Some(present) => add(
-                Verb::Update,
-                batch::replacement(&query(to, present)?, wanted, false),
-                moves,
-            ),
-            None => add(Verb::Insert, wanted.clone(), false),
-        }
-        // Older servers fill in an empty timestamp when they insert, and a move to another shard is an insert.
-        if (moves || write.present.is_none()) && batch::has_empty_timestamp(wanted) {
-            add(
-                Verb::Update,
-                batch::replacement(&query(to, wanted)?, wanted, false),
-                false,
-            );
-        }
-    }
-    Ok(commands)
-}
-
-fn id_of(document: &[u8]) -> Result<Bson, Refusal> {
-    raw::id_of(document).map(definitions::value).map_err(Refusal::internal)
-}
-
-/// The query that finds a document on its shard.
-fn query(to: &Destination, document: &[u8]) -> Result<RawDocumentBuf, Refusal> {
-    let mut query = doc! { "_id": { "$eq": id_of(document)? } };
-    if let Some(chunks) = &to.chunks {
-        query.extend(chunks.key().conditions(document).map_err(Refusal::internal)?);
-    }
-    definitions::encode(&query).map_err(Refusal::internal)
 }
