@@ -118,6 +118,34 @@ for (const device of ["mouse", "keyboard"] as const) {
     assert.deepEqual(await all(), damaged);
   });
 
+  journey("an incident is undone as a whole, and then marked", async (user) => {
+    await shop.add("shop");
+    const [first, second] = [shop.collection(`first-${device}`), shop.collection(`second-${device}`)];
+    await Promise.all([first, second].map((orders) => orders.insertMany(sampleOrders(40))));
+    const before = await shop.stored();
+    await Promise.all([first.deleteMany({}), second.updateMany({}, { $set: { status: "lost" } })]);
+    async function search() {
+      await user.open("deployments/shop/timeline");
+      await user.type("Since", before);
+      await user.press("Search");
+      await user.settled();
+      await user.sees(`40 deletions in shop.first-${device}`);
+    }
+    await user.signIn(servers.adminKey);
+    await search();
+    await user.follow("Undo this incident");
+    await user.type("Connection string", source.uri);
+    await user.next("Review");
+    await user.confirm("shop");
+    assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 80);
+    await user.press("Start undo");
+    await user.sees("The undo is complete.");
+    for (const orders of [first, second]) assert.deepEqual(await orders.find().sort("_id").toArray(), sampleOrders(40));
+    await search();
+    await user.sees("written by the undo or rewind");
+    await user.find("link", "Undo this incident").waitFor({ state: "detached" });
+  });
+
   journey("a viewer sees its own deployment, and cannot restore", async (user) => {
     await shop.add("shop");
     const key = await servers.createKey(`viewer-${device}`, "viewer", ["shop"]);

@@ -35,7 +35,7 @@ const PARTS: [(&str, Work); 15] = [
     ("ddl-8.0", Work::Ignored("test(every_instant_of_8_0)")),
     ("ddl-8.3", Work::Ignored("test(every_instant_of_8_3)")),
     ("sharding", Work::Ignored("test(/^(sharding|versions)::/)")),
-    ("undo", Work::Ignored("test(/^undo::/)")),
+    ("undo", Work::Ignored("test(/^(past::)?undo::/)")),
     ("reading", Work::Ignored("test(/^(dbpath|query_language|reading)::/)")),
     ("failover", Work::Ignored("test(/^(backup|failover)::/)")),
     ("stores", Work::Ignored("test(/^(integrity|protection|stores)::/)")),

@@ -60,6 +60,7 @@ export function restoreCommand(name: string, request: RestoreRequest) {
 
 export function undoCommand(name: string, { selection, ...request }: UndoRequest) {
   return command("undo", name, {
+    incident: selection.incident,
     ns: selection.namespaces,
     op: selection.operations,
     fields: selection.fields,

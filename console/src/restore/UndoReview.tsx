@@ -44,6 +44,11 @@ async function receive(lines: Lines, onProgress?: (report: Report) => void) {
 
 const conflictsOf = (view: UndoView) => view.conflicts + view.definition_conflicts;
 
+function shortfall(view: UndoView) {
+  if (view.left?.length) return "Damage of the incident is left.";
+  return `Everything is reverted except for ${counted(conflictsOf(view), "conflict")}.`;
+}
+
 export function UndoReview({ request, back }: StepProps<UndoRequest>) {
   const { api, name } = useDeployment();
   const loading = useLoad((abort) => receive(api.undo(request, abort)));
@@ -62,11 +67,11 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
   }
 
   if (isDone && progress) {
-    const left = conflictsOf(progress.view);
+    const isWhole = conflictsOf(progress.view) === 0 && !progress.view.left?.length;
     return (
       <>
-        <Notice tone={left > 0 ? "warning" : "good"}>
-          {left > 0 ? `Everything is reverted except for ${counted(left, "conflict")}.` : "The undo is complete."}
+        <Notice tone={isWhole ? "good" : "warning"}>
+          {isWhole ? "The undo is complete." : shortfall(progress.view)}
         </Notice>
         <Counts report={progress} label="Written" />
         <div class="row buttons">
@@ -92,6 +97,7 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
         of={{
           Selected: `${counted(plan.view.changes, "change")} of ${counted(plan.view.documents, "document")}`,
           Collections: <UserText>{plan.view.namespaces.join(", ")}</UserText>,
+          Sessions: plan.view.sessions?.join(", ") || null,
           Server: hostsOf(request.uri),
         }}
       />
@@ -127,7 +133,10 @@ function Counts({ report: { view, conflicts, remarks }, label }: { report: Repor
         }}
       />
       {view.definitions.length > 0 && <Facts of={{ Steps: <UserText>{view.definitions.join("; ")}</UserText> }} />}
-      <Remarks of={remarks} />
+      <Remarks of={[...(view.left ?? []).map((text) => `Left: ${text}`), ...remarks]} />
+      <Notice tone="warning">
+        {!!view.uncertain && `About ${formatCount(view.uncertain)} of the selected changes may be ordinary writes.`}
+      </Notice>
       <Notice tone="info">
         {conflictsOf(view) > conflicts.length &&
           "These are the first conflicts. `headwater undo --conflicts FILE` lists all."}

@@ -25,7 +25,7 @@ function linkedSelection(): Selection | undefined {
 
 export function UndoTab() {
   const selection = linkedSelection();
-  if (!selection) return <Notice tone="info">Choose Undo in a row of Changes, in the Timeline tab.</Notice>;
+  if (!selection) return <Notice tone="info">Choose an incident or a row under Changes, in the Timeline tab.</Notice>;
   const initial: UndoRequest = { selection, uri: "", dry_run: true };
   return (
     <Wizard

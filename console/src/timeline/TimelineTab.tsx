@@ -11,6 +11,7 @@ import { Table } from "../ui/lists";
 import { Loaded, Remarks, StateBadge } from "../ui/status";
 import { Detailed, Time } from "../ui/text";
 import { Bursts, ChangeSearch } from "./changes";
+import { Incidents } from "./Incidents";
 import { InstantPicker } from "./InstantPicker";
 
 export function TimelineTab() {
@@ -20,7 +21,7 @@ export function TimelineTab() {
   const mayRead = may("restore") && view.replica_sets.some((set) => set.restorable || set.last_snapshot);
   // Changes are not polled: each search reads the oplog, and is recorded in the audit log.
   const changes = useLoad(
-    async (abort) => (mayRead ? collect(api.changes(search, abort)) : undefined),
+    async (abort) => (mayRead ? collect(api.changes({ ...search, find_incidents: true }, abort)) : undefined),
     [search, mayRead],
   );
   const link = (tab: string) => deploymentLink(name, tab, { at: text });
@@ -46,14 +47,15 @@ export function TimelineTab() {
       {mayRead && (
         <Card
           title="Changes"
-          about="Drops, renames and the largest bursts, by default of the last hour. Undo reverts one row; the other actions start from the point in time before it."
+          about="Incidents, then drops, renames and the largest bursts, by default of the last hour. In the table, Undo reverts one row; the other actions start from the point in time before it."
         >
           <ChangeSearch onSearch={searchAgain} />
           <Loaded from={changes.busy ? { busy: true, retry: changes.retry } : changes}>
             {(found) => (
               <>
                 <Remarks of={found?.remark} />
-                <Bursts bursts={found?.burst ?? []} filter={search.filter} />
+                <Incidents of={found?.incident ?? []} />
+                <Bursts bursts={found?.burst ?? []} search={search} />
               </>
             )}
           </Loaded>

@@ -91,7 +91,8 @@ function ExampleOf({ burst, filter }: { burst: Burst; filter?: string | null }) 
   );
 }
 
-function originOf({ is_steady, transaction, session }: Burst) {
+function originOf({ run, is_steady, transaction, session }: Burst) {
+  if (run) return `written by the undo or rewind ${run}`;
   if (is_steady) return "steady traffic";
   if (transaction) return "one transaction";
   if (session === "none") return "no session";
@@ -105,7 +106,13 @@ function fieldsOf({ operation, fields }: Burst) {
 
 const isOfDocuments = ({ operation }: Burst) => ["insert", "update", "delete"].includes(operation);
 
-export function Bursts({ bursts, filter }: { bursts: Burst[]; filter?: string | null }) {
+/** Applications write all the time, or in sessions. */
+const isOrdinary = (burst: Burst) =>
+  !burst.incident && !burst.run && (burst.is_steady || (isOfDocuments(burst) && burst.session !== "none"));
+
+export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Burst[]; search: ChangesRequest }) {
+  const [isUnfolded, setUnfolded] = useState(false);
+  const shown = isUnfolded || filter || namespaces?.length ? bursts : bursts.filter((burst) => !isOrdinary(burst));
   const [opened, setOpened] = useState<Burst>();
   const { name } = useDeployment();
   function actions(burst: Burst) {
@@ -141,9 +148,9 @@ export function Bursts({ bursts, filter }: { bursts: Burst[]; filter?: string | 
     <>
       <Table
         label="Changes"
-        rows={bursts.toSorted((a, b) => comparePositions(b.first, a.first))}
+        rows={shown.toSorted((a, b) => comparePositions(b.first, a.first))}
         id={(burst) => positionText(burst.first) + burst.operation + burst.namespace + burst.fields + burst.session}
-        empty="No change was found. To search further back, enter a time such as -2d under Since."
+        empty={`No ${bursts.length > 0 ? "unusual " : ""}change was found. To search further back, enter a time such as -2d under Since.`}
         actions={actions}
         columns={{
           Time: ({ first, last }) => (
@@ -170,6 +177,13 @@ export function Bursts({ bursts, filter }: { bursts: Burst[]; filter?: string | 
           Count: (burst) => formatCount(burst.count),
         }}
       />
+      {shown.length < bursts.length && (
+        <div class="row buttons">
+          <button type="button" onClick={() => setUnfolded(true)}>
+            {`Show ordinary traffic (${formatCount(bursts.length - shown.length)})`}
+          </button>
+        </div>
+      )}
       {opened && (
         <Dialog title="One of these changes" onClose={() => setOpened(undefined)}>
           <ExampleOf burst={opened} filter={filter} />

@@ -191,6 +191,7 @@ impl Api {
         });
         let past = Arc::new(Past {
             ctx: ctx.clone(),
+            started_ms: ctx.now_ms(),
             past_reads: PastReads::default(),
             present: present.clone(),
             snapshots: snapshots.clone(),

@@ -34,6 +34,8 @@ const LAST_SEEN_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
 /// Reads the past, and takes changes back at the source.
 pub struct Past {
     pub(crate) ctx: NodeContext,
+    /// When this daemon started. Its earlier runs have ended.
+    pub(crate) started_ms: i64,
     pub(crate) past_reads: PastReads,
     pub(crate) present: Arc<Presence>,
     pub(crate) identity: Arc<SourceIdentity>,
@@ -78,17 +80,18 @@ impl Past {
         .await
     }
 
-    /// Searches the oplog for bursts of changes.
+    /// Searches the oplog for bursts of changes, and for incidents.
     pub async fn changes(&self, name: &DeploymentName, mut request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
         let selector = Selector::new(&request.selection())?;
-        request.since = self.since(name, request.since.as_ref(), &selector.written_by)?;
+        request.since = self.since(name, request.since.as_ref(), &selector)?;
+        let runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
         let options = request.options.clone();
         let subject = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
         answer(&self.past_reads, subject, &options, |reading, out| async move {
             reading
-                .despite_grooms(|| reading.changes(&request, &selector, &out))
+                .despite_grooms(|| reading.changes(&request, &selector, &runs, &out))
                 .await
         })
         .await

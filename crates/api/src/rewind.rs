@@ -14,7 +14,7 @@ use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest, RewindView}
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::live::LiveDatabase;
 use headwater_restore::past::rewind::{self, Rewind};
-use headwater_restore::past::runs::Run;
+use headwater_restore::past::runs::{Footprint, Run};
 use headwater_restore::past::writer::Session;
 use headwater_restore::past::{Lines, namespace};
 use tokio::time::{Instant, sleep};
@@ -111,6 +111,9 @@ impl Past {
             until,
             planned: until,
             reverts: Vec::new(),
+            footprint: Footprint::of_rewind(&namespace, view.kept == 0),
+            node: Some(self.ctx.node.0),
+            is_complete: false,
         };
         let summary = |view: &RewindView| {
             format!(

@@ -55,16 +55,24 @@ impl Author {
 }
 
 impl Past {
-    /// The recorded runs of a deployment, each with whether it may still be writing.
-    pub(crate) fn runs(&self, name: &DeploymentName) -> Vec<(Run, bool)> {
+    /// The recorded runs of a deployment, each with its age in seconds if it may still be writing.
+    pub(crate) fn runs(&self, name: &DeploymentName) -> Vec<(Run, Option<u64>)> {
         let (state, now) = (self.ctx.control.state(), self.ctx.now_ms());
         let entries = state
             .audit
             .values()
             .filter(|entry| entry.deployment.as_ref() == Some(name));
         let runs = entries.filter_map(|entry| {
-            let is_recent = now.abs_diff(entry.at_ms) / 1000 < limits::PAST_MAX_SECONDS;
-            Some((Run::of_path(&entry.path)?, entry.outcome.is_none() && is_recent))
+            let (mut run, age) = (Run::of_path(&entry.path)?, now.abs_diff(entry.at_ms) / 1000);
+            run.is_complete = entry.outcome.as_deref().is_some_and(|outcome| {
+                outcome.starts_with("finished")
+                    && outcome
+                        .split_once(", conflicts ")
+                        .is_none_or(|(_, rest)| rest.starts_with("0,"))
+            });
+            let has_died = run.node == Some(self.ctx.node.0) && entry.at_ms < self.started_ms;
+            let may_write = entry.outcome.is_none() && age < limits::PAST_MAX_SECONDS && !has_died;
+            Some((run, may_write.then_some(age)))
         });
         runs.collect()
     }

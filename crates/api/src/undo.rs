@@ -14,11 +14,15 @@ use headwater_protocol::undo::{UndoRequest, UndoView};
 use headwater_restore::past::Lines;
 use headwater_restore::past::live::LiveDatabase;
 use headwater_restore::past::runs::{Run, RunId};
+use headwater_restore::past::selector::Selector;
 use headwater_restore::past::undo::Intent;
 use headwater_restore::past::writer::Session;
 
 use crate::past::Past;
 use crate::runs::Author;
+
+/// A run that has not written for this long has lost its daemon: it waits at most a minute for a majority.
+const SILENT_SECONDS: u64 = 180;
 
 impl Past {
     /// Plans an undo, and carries it out unless it is a dry run.
@@ -30,9 +34,11 @@ impl Past {
     ) -> Result<ArchiveStream, Refusal> {
         let (intent, options) = (Intent::new(&request)?, request.options.clone());
         let subject = self.subject_to_write(name, &options).await?;
-        let since = self.since(name, request.selection.since.as_ref(), &intent.selector.written_by)?;
+        let since = self.since(name, request.selection.since.as_ref(), &intent.selector)?;
         let since = since.ok_or_else(|| {
-            Refusal::invalid("an undo needs --since or --written-by; `headwater changes` prints the command")
+            Refusal::invalid(
+                "an undo needs --since or --written-by, or --incident; `headwater changes` prints the command",
+            )
         })?;
         let (past, name) = (self.clone(), name.clone());
         answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
@@ -42,18 +48,21 @@ impl Past {
         .await
     }
 
-    /// Where a selection begins: as it says, or before the first of the runs that it names.
+    /// Where a selection begins: as it says, or before the incident or the first of the runs that it names.
     pub(crate) fn since(
         &self,
         name: &DeploymentName,
         given: Option<&At>,
-        written_by: &[RunId],
+        selector: &Selector,
     ) -> Result<Option<At>, Refusal> {
         if given.is_some() {
             return Ok(given.cloned());
         }
+        if let Some(id) = &selector.incident {
+            return Ok(Some(At::Position(id.since.into())));
+        }
         let runs = self.runs(name);
-        let begins = written_by.iter().map(|id| {
+        let begins = selector.written_by.iter().map(|id| {
             let begin = runs.iter().find_map(|(run, _)| (run.id == *id).then_some(run.planned));
             begin.ok_or_else(|| {
                 Refusal::new(
@@ -82,10 +91,10 @@ impl Past {
             .require_source(name, &live, request.allow_other_server, out)
             .await?;
         // The plan will have all writes of these runs.
-        let ended: BTreeSet<RunId> = self
-            .runs(name)
+        let known = self.runs(name);
+        let mut ended: BTreeSet<RunId> = known
             .iter()
-            .filter_map(|(run, is_writing)| (!is_writing).then_some(run.id))
+            .filter_map(|(run, age)| age.is_none().then_some(run.id))
             .collect();
         let present = self.present.present(name, None, Patience::Long).await;
         let reading = reading.of(self.subject(name, &request.options).await?);
@@ -96,8 +105,13 @@ impl Past {
             );
             return Err(Refusal::new(RefusalKind::Unavailable, message));
         }
-        intent.runs = self.runs(name).into_iter().map(|(run, _)| (run.id, run)).collect();
-        let until = request.selection.until.unwrap_or(At::Latest);
+        intent.runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
+        let end = intent
+            .selector
+            .incident
+            .as_ref()
+            .map(|id| At::Position(id.until.into()));
+        let until = request.selection.until.or(end).unwrap_or(At::Latest);
         let mut plan = reading.plan_undo(&intent, &since, &until, out).await?;
         plan.view.server = Some(server);
         plan.check(&live, out).await?;
@@ -113,12 +127,23 @@ impl Past {
             until,
             planned: plan.end,
             reverts: intent.selector.written_by.clone(),
+            footprint: plan.footprint,
+            node: Some(self.ctx.node.0),
+            is_complete: false,
         };
         let view = UndoView {
             run: Some(id.to_string()),
             ..plan.view.clone()
         };
         let mut running = author.begin_run((name, "undo"), run, view, summary).await?;
+        let is_silent = |run: &Run| {
+            let last = plan.last_writes.get(&run.id).unwrap_or(&run.planned);
+            u64::from(plan.end.seconds().saturating_sub(last.seconds())) > SILENT_SECONDS
+        };
+        let silent = known
+            .iter()
+            .filter(|(run, age)| *age > Some(SILENT_SECONDS) && is_silent(run));
+        ended.extend(silent.map(|(run, _)| run.id));
         let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)

@@ -29,7 +29,7 @@ pub enum Exit {
     /// An alert is open.
     Alert = 11,
     /// The target refused some parts or cannot hold them, or the backup has lost them; everything else was restored.
-    /// Or an undo has left conflicts.
+    /// Or an undo has left conflicts, or damage of its incident.
     Incomplete = 12,
     /// The service is busy or full; the same command may succeed later.
     Retry = 75,
@@ -129,7 +129,7 @@ impl Exit {
             Exit::Incomplete => (
                 "The restore is partial: the target rejected an index, view or option, --skip-damaged skipped lost \
                  documents, or shards share an _id. Everything else was restored. For an undo: the listed conflicts \
-                 remain. For a snapshot: it lacks collections that were not copied yet.",
+                 or other damage of the incident remain. For a snapshot: it lacks collections that were not copied yet.",
                 "See `headwater restores show ID` for what is missing and why, and create it in a way that the target accepts.",
             ),
             Exit::Retry => (

@@ -18,6 +18,7 @@ pub mod comparison;
 pub mod copies;
 pub mod diagnosis;
 pub mod frame;
+pub mod incidents;
 pub mod integrity;
 pub mod internal;
 pub mod lists;

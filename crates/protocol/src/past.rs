@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
 use crate::agent::Refusal;
+use crate::incidents::Incident;
 use crate::undo::{Selection, UndoConflict, UndoView};
 
 /// Options of every request that reads the past.
@@ -139,6 +140,12 @@ pub struct ChangesRequest {
     /// Runs of undo or rewind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written_by: Vec<String>,
+    /// The id of an incident.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incident: Option<String>,
+    /// Whether lines `incident` report what stands out. The daemon then also reads the hour before the search.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub find_incidents: bool,
     /// Whether a line `difference` shows one of the changes: the `_id`, and the fields that differ.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub example: bool,
@@ -164,6 +171,8 @@ impl ChangesRequest {
             session: selection.session,
             transaction: selection.transaction,
             written_by: selection.written_by,
+            incident: selection.incident,
+            find_incidents: true,
             example: false,
             limit: Some(limit),
             options,
@@ -184,6 +193,7 @@ impl ChangesRequest {
             session: self.session.clone(),
             transaction: self.transaction.clone(),
             written_by: self.written_by.clone(),
+            incident: self.incident.clone(),
         }
     }
 }
@@ -310,6 +320,8 @@ pub enum PastLine {
     Count(u64),
     /// A burst of changes.
     Burst(Box<Burst>),
+    /// An incident. Those that can be taken back come first, the gravest at the top.
+    Incident(Box<Incident>),
     /// A version of a document.
     Version(DocumentVersion),
     /// A document that differs.
@@ -319,7 +331,7 @@ pub enum PastLine {
     /// The plan of a rewind, and then its progress.
     Rewind(RewindView),
     /// The plan of an undo, and then its progress.
-    Undo(UndoView),
+    Undo(Box<UndoView>),
     /// Something that an undo leaves as it is.
     Conflict(UndoConflict),
     /// Something that the user should know about the answer.
@@ -363,7 +375,12 @@ pub struct Burst {
     /// Whether it is steady traffic, or a peak within that. The ends of a peak are guessed.
     #[serde(default)]
     pub is_steady: bool,
-    /// Selects exactly these changes for an undo. Null for steady traffic, for rare paths, and for what an undo leaves to a person.
+    /// The run of undo or rewind that made the changes.
+    pub run: Option<String>,
+    /// The id of the incident that has the changes, if incidents were asked for.
+    pub incident: Option<String>,
+    /// Selects exactly these changes for an undo. Null for steady traffic, rare paths, the writes of runs, and what an undo leaves
+    /// to a person.
     pub selection: Option<Selection>,
 }
 
@@ -375,6 +392,8 @@ pub struct DocumentVersion {
     pub at: Position,
     /// The change; null if the document was found so where the search begins, or after a gap in the oplog.
     pub operation: Option<Operation>,
+    /// The id of the session that made the change, if the oplog has one.
+    pub session: Option<String>,
     /// The paths of the fields that differ from the version before.
     pub fields: Vec<String>,
     /// The document; null if it no longer exists.

@@ -16,7 +16,7 @@ pub struct Selection {
     /// The operations; all by default.
     #[serde(default)]
     pub operations: Vec<Operation>,
-    /// Only changes after this point in time. It is required without `written_by`.
+    /// Only changes after this point in time. It is required without `incident` or `written_by`.
     pub since: Option<At>,
     /// Only changes up to and including this point in time.
     pub until: Option<At>,
@@ -36,6 +36,9 @@ pub struct Selection {
     /// Only the writes of these runs of undo or rewind.
     #[serde(default)]
     pub written_by: Vec<String>,
+    /// Only the changes of the incident with this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incident: Option<String>,
 }
 
 /// Takes back the selected changes at the source, and keeps all others.
@@ -90,6 +93,12 @@ pub struct UndoView {
     pub namespaces: Vec<String>,
     /// The selected changes.
     pub changes: u64,
+    /// Their sessions: `none` and ids, or `any` for many.
+    #[serde(default)]
+    pub sessions: Vec<String>,
+    /// About how many of them are ordinary writes that the oplog does not tell from those of the incident.
+    #[serde(default)]
+    pub uncertain: u64,
     /// The documents that they changed.
     pub documents: u64,
     /// Documents to write. A document that becomes a conflict or right meanwhile no longer counts.
@@ -106,6 +115,9 @@ pub struct UndoView {
     pub definitions: Vec<String>,
     /// Collections, indexes and views that stay as they are, each with a line `conflict`.
     pub definition_conflicts: u64,
+    /// Damage of the selected incident that stays or returns beside the conflicts, for people.
+    #[serde(default)]
+    pub left: Vec<String>,
     /// One planned write: the `_id` and the fields that differ, as they are and as they will be.
     pub example: Option<DocumentDiff>,
     /// The id of this run, for `written_by`; null before the first write.

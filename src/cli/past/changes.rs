@@ -1,25 +1,33 @@
 //! `headwater changes`: finds a mistake in the stored oplog.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_model::Ts;
+use headwater_protocol::incidents::{Incident, IncidentPart};
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
+use headwater_protocol::undo::Selection;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
 
 use super::answer::Answer;
-use super::selection::{Selecting, options};
-use super::{Limits, printable, quoted};
+use super::incidents::{advice, label};
+use super::selection::Selecting;
+use super::{Limits, printable};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
-use crate::output::{Format, pairs, table};
+use crate::output::{Format, table};
 
-/// The table shows so much of a list of paths; the command below it and JSON have all.
+/// The table shows so much of a list of paths; JSON has all.
 const FIELDS_WIDTH: usize = 40;
+/// It shows so many kinds of ordinary changes, and parts of one incident, so that it fits a screen.
+const ROWS_SHOWN: usize = 8;
 
-/// Search the stored oplog for changes, by default those of the last hour.
+/// Search the stored oplog for incidents and other changes, by default those of the last hour.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater changes shop
@@ -31,6 +39,9 @@ pub struct Changes {
     source: Option<Named>,
     #[command(flatten)]
     selection: Selecting,
+    /// List every burst of ordinary changes, as a narrowed search does
+    #[arg(long)]
+    all: bool,
     /// Maximum number of bursts of changes to show: drops and renames first, then the largest
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
@@ -48,31 +59,138 @@ impl Changes {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
         let selection = self.selection.resolved(client, &source).await?;
-        let request = ChangesRequest::of(selection, self.limit, self.limits.options(&source));
-        let mut answer = Answer::ask(client, &source, "changes", &request).await?;
-        let mut bursts = Vec::new();
+        let (since, until) = (selection.since.clone(), selection.until.clone());
+        let is_folded = !self.all
+            && selection
+                == Selection {
+                    since,
+                    until,
+                    ..Selection::default()
+                };
+        let mut request = ChangesRequest::of(selection, self.limit, self.limits.options(&source));
+        let mut answer = match Answer::ask(client, &source, "changes", &request).await {
+            Err(failure) if failure.message.contains("unknown field `find_incidents`") => {
+                request.find_incidents = false;
+                Answer::ask(client, &source, "changes", &request).await?
+            }
+            answer => answer?,
+        };
+        let (mut bursts, mut incidents) = (Vec::new(), Vec::new());
         while let Some(line) = answer.next().await? {
-            let PastLine::Burst(burst) = line else { continue };
-            bursts.push(*burst);
+            match line {
+                PastLine::Burst(burst) => bursts.push(*burst),
+                PastLine::Incident(incident) => incidents.push(*incident),
+                _ => {}
+            }
+        }
+        if !request.find_incidents {
+            let remark = "the daemon is older than 0.4.0 and finds no incidents; select a row by the options of undo";
+            answer.facts.remarks.push(remark.to_owned());
         }
         answer.facts.report(format);
         let mut result = json!(answer.facts);
         result["bursts"] = json!(bursts);
+        result["incidents"] = json!(incidents);
         format.print(&result, |_| {
-            let advice = advice(&source, &bursts).unwrap_or_default();
-            format!("{}\n\n{advice}", text(&bursts))
+            let (rows, hidden) = match is_folded && request.find_incidents {
+                true => folded(&bursts, &incidents),
+                false => (
+                    bursts
+                        .iter()
+                        .map(|burst| (burst.clone(), note(burst, &incidents)))
+                        .collect(),
+                    0,
+                ),
+            };
+            let mut shown = text(&rows).trim_end().to_owned();
+            shown.extend((hidden > 0).then(|| format!("\n… and {hidden} more; --all lists every burst")));
+            shown.extend(
+                (request.find_incidents && !rows.is_empty()).then(|| format!("\n\n{}", advice(&source, &incidents))),
+            );
+            shown
         })
     }
 }
 
-fn text(bursts: &[Burst]) -> String {
+fn note(burst: &Burst, incidents: &[Incident]) -> String {
+    let incident = incidents
+        .iter()
+        .position(|one| one.id.is_some() && one.id == burst.incident);
+    match (&burst.run, incident) {
+        (Some(run), _) => format!("written by {run}"),
+        (_, Some(number)) => label(number, &incidents[number]),
+        _ => "-".to_owned(),
+    }
+}
+
+/// The rows of the incidents, then one for each kind of other change, and the number of rows that are left out.
+fn folded(bursts: &[Burst], incidents: &[Incident]) -> (Vec<(Burst, String)>, usize) {
+    let (mut rows, mut hidden) = (Vec::new(), 0);
+    for (number, incident) in incidents.iter().enumerate() {
+        let parts = incident.parts.iter().take(ROWS_SHOWN);
+        rows.extend(parts.map(|part| (as_burst(part), label(number, incident))));
+        hidden += incident.parts.len().saturating_sub(ROWS_SHOWN);
+    }
+    let mut kinds = BTreeMap::<_, Burst>::new();
+    for burst in bursts.iter().filter(|burst| burst.incident.is_none()) {
+        let fields = burst.fields.as_ref().filter(|_| burst.run.is_none());
+        let has_session = burst.session.as_deref() != Some("none");
+        let kind = kinds.entry((&burst.namespace, burst.operation, fields, has_session, &burst.run));
+        kind.and_modify(|sum| {
+            sum.count += burst.count;
+            sum.last = sum.last.max(burst.last);
+            sum.is_steady |= burst.is_steady;
+            sum.transaction = None;
+            sum.fields.take_if(|fields| Some(&*fields) != burst.fields.as_ref());
+            if sum.session != burst.session {
+                sum.session = Some("any".to_owned());
+            }
+        })
+        .or_insert_with(|| burst.clone());
+    }
+    let mut others: Vec<Burst> = kinds.into_values().collect();
+    others.sort_by_key(|burst| Reverse((burst.run.is_some(), burst.operation == Operation::Drop, burst.count)));
+    hidden += others.len().saturating_sub(ROWS_SHOWN);
+    rows.extend(
+        others
+            .iter()
+            .take(ROWS_SHOWN)
+            .map(|burst| (burst.clone(), note(burst, &[]))),
+    );
+    (rows, hidden)
+}
+
+fn as_burst(part: &IncidentPart) -> Burst {
+    Burst {
+        namespace: part.namespace.clone(),
+        is_database: part.is_database,
+        operation: part.operation,
+        renamed_to: None,
+        count: part.count,
+        before: Ts(Ts::from(part.first).0.saturating_sub(1)).into(),
+        first: part.first,
+        last: part.last,
+        fields: part.fields.clone(),
+        session: Some(match &part.sessions[..] {
+            [one] => one.clone(),
+            _ => "any".to_owned(),
+        }),
+        transaction: None,
+        is_steady: false,
+        run: None,
+        incident: None,
+        selection: None,
+    }
+}
+
+fn text(rows: &[(Burst, String)]) -> String {
     let zone = TimeZone::system();
     let time = |seconds: u32| {
         Timestamp::from_second(seconds.into())
             .unwrap_or_default()
             .to_zoned(zone.clone())
     };
-    let row = |burst: &Burst| {
+    let row = |(burst, note): &(Burst, String)| {
         let (first, last) = (time(burst.first.t), time(burst.last.t));
         let end = match first.date() == last.date() {
             true if first == last => "",
@@ -89,6 +207,7 @@ fn text(bursts: &[Burst]) -> String {
             session(burst),
             Ts::from(burst.before).to_string(),
             Ts::from(burst.last).to_string(),
+            note.clone(),
         ]
     };
     let header = [
@@ -100,10 +219,11 @@ fn text(bursts: &[Burst]) -> String {
         "session",
         "time before",
         "last change",
+        "note",
     ];
     table(
         &header,
-        bursts.iter().map(row).collect(),
+        rows.iter().map(row).collect(),
         "No change matches. --since searches further back.",
     )
 }
@@ -126,71 +246,4 @@ fn session(burst: &Burst) -> String {
         Some(_) => "one",
     };
     format!("{session}{}", if burst.is_steady { ", steady" } else { "" })
-}
-
-/// The commands for the burst that lost most: the last drop, else the largest deletion or update that is not steady traffic.
-fn advice(source: &Named, bursts: &[Burst]) -> Option<String> {
-    let mut losses = bursts
-        .iter()
-        .filter(|burst| matches!(burst.operation, Operation::Drop | Operation::Delete | Operation::Update));
-    let burst = losses.clone().max_by_key(|burst| match burst.operation {
-        Operation::Drop => (true, u64::MAX),
-        _ => (burst.selection.is_some(), burst.count),
-    })?;
-    let (name, ns) = (&source.deployment, quoted(&burst.namespace));
-    let (before, last) = (Ts::from(burst.before), Ts::from(burst.last));
-    let undo = match &burst.selection {
-        // The rows of one shard show only a part of what an undo would select.
-        _ if source.member.is_some() => "search the whole deployment to get this command".to_owned(),
-        Some(selection) => format!("headwater undo {name} {} --to-uri URI", options(selection)),
-        None => "these changes cannot be distinguished from other traffic; search again with --filter or --fields"
-            .to_owned(),
-    };
-    let mut commands = vec![
-        ("  look", format!("headwater query {name} {ns} --at {before}")),
-        (
-            "  compare",
-            format!("headwater diff {name} --ns {ns} --from {before} --to {last} --show"),
-        ),
-        (
-            "  restore",
-            format!("headwater restore {name} --at {before} --ns-include {ns} --to-dir ./dump"),
-        ),
-        ("  undo", undo),
-    ];
-    // The oplog leaves out fields that had their new value already, so one statement can make several rows.
-    let is_sibling = |other: &&Burst| {
-        (&other.namespace, other.operation, &other.session) == (&burst.namespace, Operation::Update, &burst.session)
-            && !std::ptr::eq(*other, burst)
-            && Ts::from(other.before) <= last
-            && before <= Ts::from(other.last)
-    };
-    if burst.operation == Operation::Update && source.member.is_none() {
-        let siblings = bursts
-            .iter()
-            .filter(is_sibling)
-            .filter_map(|other| other.selection.as_ref());
-        commands.extend(siblings.map(|selection| {
-            (
-                "  maybe",
-                format!("headwater undo {name} {} --to-uri URI", options(selection)),
-            )
-        }));
-    }
-    let is_suspect =
-        |other: &&Burst| other.is_steady && other.session.as_deref() == Some("none") && other.count > burst.count;
-    if let Some(larger) = losses.find(is_suspect).filter(|_| burst.operation != Operation::Drop) {
-        let (count, name) = (larger.count, quoted(&larger.namespace));
-        let warning = format!(
-            "the {count} steady changes in {name} may be one long statement, and the real mistake; search a longer \
-             time range to check"
-        );
-        commands.push(("  warning", warning));
-    }
-    Some(format!(
-        "For the {} in {ns} after {before}:\n{}",
-        operation_name(burst.operation),
-        // A query reads one collection.
-        pairs(&commands[usize::from(burst.is_database)..])
-    ))
 }

@@ -4,6 +4,7 @@ mod answer;
 pub mod changes;
 mod columns;
 pub mod diff;
+mod incidents;
 mod listing;
 pub mod open;
 pub mod query;

@@ -4,12 +4,10 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
-use headwater_model::Ts;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
-use super::changes::operation_name;
 use super::{quoted, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
@@ -17,6 +15,9 @@ use crate::cli::restore::instant;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selecting {
+    /// Only the changes of this incident, which `headwater changes` prints
+    #[arg(long, value_name = "ID", conflicts_with = "written_by")]
+    incident: Option<String>,
     /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
     #[arg(long, value_name = "PATTERN")]
     ns: Vec<String>,
@@ -81,40 +82,21 @@ impl Selecting {
             filter_before: self.filter_before,
             filter_after: self.filter_after,
             written_by: self.written_by,
+            incident: self.incident,
         })
     }
 }
 
-/// A selection whose times are positions, as options for a shell.
+/// The selection of an incident, as options for a shell.
 pub(super) fn options(selection: &Selection) -> String {
-    let position = |at: &Option<At>| match at {
-        Some(At::Position(position)) => Some(Ts::from(*position).to_string()),
-        _ => None,
-    };
-    let operations: Vec<String> = selection.operations.iter().copied().map(operation_name).collect();
-    let (since, until) = (position(&selection.since), position(&selection.until));
-    let flags: [(&str, &[String]); 11] = [
-        ("ns", &selection.namespaces),
-        ("op", &operations),
-        ("fields", &selection.fields),
-        ("session", selection.session.as_slice()),
-        ("transaction", selection.transaction.as_slice()),
-        ("written-by", &selection.written_by),
-        ("filter", selection.filter.as_slice()),
-        ("filter-before", selection.filter_before.as_slice()),
-        ("filter-after", selection.filter_after.as_slice()),
-        ("since", since.as_slice()),
-        ("until", until.as_slice()),
+    let flags = [
+        ("incident", &selection.incident),
+        ("filter", &selection.filter),
+        ("filter-before", &selection.filter_before),
+        ("filter-after", &selection.filter_after),
     ];
-    let options = flags.iter().flat_map(|(flag, values)| {
-        values.iter().map(move |value| {
-            let between = if value.is_empty() || value.starts_with('-') {
-                '='
-            } else {
-                ' '
-            };
-            format!("--{flag}{between}{}", quoted(value))
-        })
-    });
+    let options = flags
+        .iter()
+        .flat_map(|(flag, values)| values.iter().map(move |value| format!("--{flag} {}", quoted(value))));
     Vec::from_iter(options).join(" ")
 }

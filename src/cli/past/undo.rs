@@ -37,6 +37,7 @@ const SHOWN: usize = 10;
 /// as a conflict, and stays as it is.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
+  headwater undo shop --incident dcjn0krb0hd209bc70n4848 --to-uri mongodb://writer@db1
   headwater undo shop --ns shop.members --fields tier --since 15:25 --until 15:26 --to-uri mongodb://writer@db1 --dry-run
   headwater undo shop --ns 'school.*' --op drop --since -1h --to-uri-file writer.uri
   headwater undo shop --written-by 5f0c1e2a9b7d4c31 --to-uri-file writer.uri\n")]
@@ -133,13 +134,19 @@ impl Undo {
         }
         format.print(&report, |report| report.text(&self.name))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
-        if conflicts == 0 || self.writing.dry_run {
+        if conflicts == 0 && report.view.left.is_empty() || self.writing.dry_run {
             return Ok(());
         }
-        let message = format!(
-            "everything is reverted except for {}",
-            counted(conflicts as usize, "conflict")
-        );
+        if conflicts == 0 {
+            let message = "the selected changes are reverted, but damage of the incident is left";
+            return Err(Failure::new(Exit::Incomplete, message).help(printable(&report.view.left.join("; "))));
+        }
+        let conflicts = counted(conflicts as usize, "conflict");
+        let message = match (&report.view.run, report.view.left.is_empty()) {
+            (None, _) => format!("nothing was written, because of {conflicts}"),
+            (_, true) => format!("everything is reverted except for {conflicts}"),
+            (_, false) => format!("the selected changes are reverted except for {conflicts}, and more damage is left"),
+        };
         Err(Failure::new(Exit::Incomplete, message).help(format!(
             "--conflicts FILE lists them, and --prefer, --counter and --keep-field resolve field conflicts; {}",
             again(&report.facts)
@@ -169,7 +176,7 @@ impl Report {
                 match line {
                     PastLine::Undo(view) => {
                         spinner.set_message(format!("{} of {} written", view.written, view.write));
-                        report.view = view;
+                        report.view = *view;
                     }
                     PastLine::Conflict(conflict) => {
                         file.iter_mut()
@@ -227,6 +234,14 @@ impl Report {
             "selected",
             format!("{changes} of {} in {names}", documents(view.documents)),
         )];
+        lines.extend((!view.sessions.is_empty()).then(|| ("sessions", view.sessions.join(", "))));
+        lines.extend((view.uncertain > 0).then(|| {
+            let count = view.uncertain;
+            (
+                "uncertain",
+                format!("about {count} of these may be ordinary writes; --filter-after can leave them out"),
+            )
+        }));
         lines.extend(view.server.iter().map(|server| ("server", server.to_string())));
         if let Some(example) = &view.example {
             let [now, then] = [&example.before, &example.after].map(|state| state.as_deref().unwrap_or("missing"));
@@ -251,6 +266,7 @@ impl Report {
                 ("", format!("  {id}{}", conflict.detail))
             }));
         }
+        lines.extend(view.left.iter().map(|text| ("left", text.clone())));
         lines.extend(
             view.run
                 .iter()

@@ -63,7 +63,7 @@ impl Versions {
             let PastLine::Version(version) = line else { continue };
             listing.add(&match format {
                 Format::Json => {
-                    let change = json!({ "at": version.at, "operation": version.operation, "fields": version.fields });
+                    let change = json!({ "at": version.at, "operation": version.operation, "session": version.session, "fields": version.fields });
                     with_documents(&change, &[("document", &version.document)])
                 }
                 _ => text(&previous, &version),
@@ -81,7 +81,12 @@ impl Versions {
 fn text(previous: &str, version: &DocumentVersion) -> String {
     let state = if version.document.is_some() { "found" } else { "missing" };
     let operation = version.operation.map_or(state.to_owned(), operation_name);
-    let mut lines = vec![format!("{}  {operation}", position_here(version.at))];
+    let session = version
+        .session
+        .as_ref()
+        .map(|id| format!("  session {id}"))
+        .unwrap_or_default();
+    let mut lines = vec![format!("{}  {operation}{session}", position_here(version.at))];
     if version.fields.is_empty() {
         lines.extend(version.document.as_deref().map(printable));
     }

@@ -16,6 +16,7 @@ use headwater_model::{Namespace, Ts, limits};
 use headwater_oplog::record::Record;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::Refusal;
+use headwater_protocol::incidents::{Incident, IncidentPart};
 use headwater_protocol::past::{Burst, DocumentDiff, Operation};
 use headwater_protocol::undo::Selection;
 
@@ -23,6 +24,7 @@ use super::dataset::Dataset;
 use super::dropped_databases::DroppedDatabase;
 use super::journal::Histories;
 use super::replay::{Actions, Detail, Event, Origin};
+use super::runs::{RunId, Runs};
 use super::selector::{Selector, fields_of, session_text};
 use super::{check_memory, json};
 
@@ -47,6 +49,7 @@ struct Kind {
     operation: Operation,
     renamed_to: Option<Namespace>,
     has_session: bool,
+    run: Option<RunId>,
     /// `None` for rare paths, and for other operations than updates.
     fields: Option<String>,
 }
@@ -58,6 +61,7 @@ impl Kind {
             operation,
             renamed_to: None,
             has_session: origin.is_some(),
+            run: None,
             fields: record
                 .filter(|_| operation == Operation::Update)
                 .map(|record| fields_of(operation, record)),
@@ -105,6 +109,8 @@ impl Span {
                 .map(|origin| format!("{session}:{}", origin.number)),
             session: Some(session),
             is_steady,
+            run: kind.run.map(|run| run.to_string()),
+            incident: None,
             selection: None,
         }
     }
@@ -144,7 +150,7 @@ pub struct Bursts {
 
 impl Bursts {
     /// Counts a change.
-    pub fn add(&mut self, event: Event) -> Result<(), Refusal> {
+    pub fn add(&mut self, event: Event, runs: &Runs) -> Result<(), Refusal> {
         if event.operation == Operation::Drop {
             self.drops.push((event.namespace, event.at));
         } else {
@@ -153,6 +159,7 @@ impl Bursts {
                 Detail::Definition(_) => None,
             };
             let kind = Kind {
+                run: runs.author(&event).map(|run| run.id),
                 renamed_to: event.renamed_to,
                 ..Kind::of(event.namespace, event.operation, event.origin, record)
             };
@@ -167,6 +174,7 @@ impl Bursts {
         histories: &Histories,
         start: &Dataset,
         selector: &Selector,
+        runs: &Runs,
     ) -> Result<(), Refusal> {
         let (mut reader, names) = (histories.read(), start.names_by_uuid());
         for (uuid, trail) in &histories.trails {
@@ -181,7 +189,10 @@ impl Bursts {
                     if step.is_candidate && selector.matches([&before, &after])? {
                         self.example
                             .get_or_insert_with(|| json::example(name, [&before, &after]));
-                        let kind = Kind::of(name.clone(), step.operation, step.origin, Some(&step.record));
+                        let kind = Kind {
+                            run: runs.of(step.origin).map(|run| run.id),
+                            ..Kind::of(name.clone(), step.operation, step.origin, Some(&step.record))
+                        };
                         self.count(kind, Span::one(step.at, step.origin));
                         self.limit_memory()?;
                     }
@@ -218,8 +229,7 @@ impl Bursts {
 
     /// Adds the actions of a replica set.
     pub fn add_actions(&mut self, actions: Actions) {
-        self.actions.dropped_databases.extend(actions.dropped_databases);
-        self.actions.ends_of_renames.extend(actions.ends_of_renames);
+        self.actions.extend(actions);
     }
 
     fn count(&mut self, mut kind: Kind, span: Span) {
@@ -288,7 +298,13 @@ impl Bursts {
 
     /// At most `limit` bursts, oldest first, and the number of those left out. Drops and renames are kept first, then the
     /// largest. The search had this selection, and covered so many seconds.
-    pub fn finish(mut self, limit: usize, search: &Selection, searched: u32) -> (Vec<Burst>, usize) {
+    pub fn finish(
+        mut self,
+        limit: usize,
+        search: &Selection,
+        searched: u32,
+        incidents: &[Incident],
+    ) -> (Vec<Burst>, usize) {
         let rare = self.rare_kinds();
         self.forget_paths(|kind| rare.contains(kind));
         let mut all = self.take_dropped_databases();
@@ -310,10 +326,30 @@ impl Bursts {
         let left_out = all.len().saturating_sub(limit);
         all.truncate(limit);
         all.sort_by_key(|burst| (burst.first, burst.operation));
-        all.iter_mut()
-            .for_each(|burst| burst.selection = selection(burst, search));
+        for burst in &mut all {
+            let mut incidents = incidents
+                .iter()
+                .filter(|one| one.parts.iter().any(|part| is_of(burst, part)));
+            burst.incident = incidents.find_map(|one| one.id.clone());
+            burst.selection = selection(burst, search);
+        }
         (all, left_out)
     }
+}
+
+/// Whether a part of an incident has most changes of a burst.
+fn is_of(burst: &Burst, part: &IncidentPart) -> bool {
+    let has_path = |path: &str| part.fields.iter().any(|own| own.split(',').any(|own| own == path));
+    let has_session = |own: &String| match (own.as_str(), burst.session.as_deref()) {
+        ("none", theirs) | (_, theirs @ Some("none")) => theirs == Some(own),
+        (own, theirs) => own == "any" || theirs == Some("any") || theirs == Some(own),
+    };
+    (&burst.namespace, burst.operation, &burst.run) == (&part.namespace, part.operation, &None)
+        && burst.first <= part.last
+        && part.first <= burst.last
+        && (burst.count <= 2 * part.count || !burst.operation.is_of_document())
+        && burst.fields.iter().all(|fields| fields.split(',').all(has_path))
+        && part.sessions.iter().any(has_session)
 }
 
 /// The selection of exactly one burst, if an undo of it makes sense.
@@ -323,7 +359,8 @@ fn selection(burst: &Burst, search: &Selection) -> Option<Selection> {
         Operation::Create | Operation::CreateIndex | Operation::Modify => false,
         _ => true,
     };
-    (can_be_undone && !burst.is_steady).then(|| Selection {
+    let is_spared = burst.run.is_some() && search.written_by.is_empty();
+    (can_be_undone && !burst.is_steady && !is_spared).then(|| Selection {
         namespaces: vec![burst.namespace.clone()],
         operations: vec![burst.operation],
         since: Some(At::Position(burst.before)),

@@ -4,7 +4,7 @@
 //! * [`listing`] and [`scan`]: its definitions and documents as BSON.
 //! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
 //! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
-//! * [`bursts`] and [`versions`]: what users see of those changes (pure).
+//! * [`bursts`] and [`versions`]: what users see of those changes; [`incidents`]: which of them stand out (pure).
 //! * [`selector`] chooses changes (pure), [`journal`] sorts them by document, and [`undo`] takes them back.
 //! * [`writer`]: the writes of undo and rewind; [`runs`]: how those are found in the oplog.
 //! * [`meter`]: counts what a request reads.
@@ -15,6 +15,7 @@ pub mod bursts;
 pub mod dataset;
 pub mod diff;
 pub mod dropped_databases;
+pub mod incidents;
 pub mod journal;
 mod json;
 pub mod listing;

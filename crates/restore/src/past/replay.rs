@@ -109,6 +109,17 @@ pub struct Redefined {
     pub before: Option<PointInTimeCollection>,
     /// The names of the indexes that are created or dropped.
     pub indexes: Vec<String>,
+    /// Whether it sets the time after which the server deletes documents.
+    pub sets_expiry: bool,
+}
+
+/// What a search needs to know of a collection to judge its changes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Profile {
+    /// About how many documents it has.
+    pub documents: u64,
+    /// Whether the server deletes from it, because of a TTL index or a cap.
+    pub expires: bool,
 }
 
 /// One change.
@@ -139,15 +150,35 @@ impl Event {
     pub fn is_in(&self, names: &Namespaces) -> bool {
         names.contains(&self.namespace) || self.renamed_to.as_ref().is_some_and(|to| names.contains(to))
     }
+
+    pub(super) fn redefined(&self) -> Option<&Redefined> {
+        match &self.detail {
+            Detail::Definition(redefined) => Some(redefined),
+            Detail::Document(..) => None,
+        }
+    }
+
+    /// Whether it changes the definition of a collection that a command such as `$out` is building.
+    pub(super) fn is_of_temporary(&self) -> bool {
+        let before = self.redefined().and_then(|it| it.before.as_ref());
+        before.is_some_and(PointInTimeCollection::is_temporary)
+    }
 }
 
 /// Actions of several entries. Their parts were events.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Actions {
     /// The databases that were dropped.
     pub dropped_databases: Vec<DroppedDatabase>,
     /// In a cluster, an instant that shows a rename, by the instant of its event.
     pub ends_of_renames: BTreeMap<Ts, Ts>,
+}
+
+impl Actions {
+    pub(super) fn extend(&mut self, other: Actions) {
+        self.dropped_databases.extend(other.dropped_databases);
+        self.ends_of_renames.extend(other.ends_of_renames);
+    }
 }
 
 /// A replay of one replica set.
@@ -173,6 +204,8 @@ pub struct Replay<'a> {
     dropped_partial: BTreeSet<CollectionUuid>,
     /// Gets a warning for each filter that has left changes out.
     out: &'a Lines,
+    /// It is about these collections, after this position.
+    warned: (&'a Namespaces, Ts),
     /// The filter that was last warned of.
     filter: Option<NamespaceFilter>,
 }
@@ -204,9 +237,27 @@ impl<'a> Replay<'a> {
             renames: Renames::default(),
             dropped_partial: BTreeSet::new(),
             out,
+            warned: (&interest.namespaces, Ts::ZERO),
             filter: None,
             head,
         }
+    }
+
+    /// Narrows the warnings of changes that a filter has left out.
+    pub fn warn_only_of(&mut self, names: &'a Namespaces, after: Ts) {
+        self.warned = (names, after);
+    }
+
+    /// The collections where the replay begins.
+    pub fn profiles(&self) -> Vec<(Namespace, Profile)> {
+        let profile = |found: &Collection| Profile {
+            documents: self.head.estimate_documents(found.uuid()).unwrap_or_default(),
+            expires: found.is_capped()
+                || has_expiry(found.options())
+                || found.indexes().iter().any(|spec| has_expiry(spec)),
+        };
+        let all = self.head.collections();
+        all.map(|found| (found.namespace().clone(), profile(found))).collect()
     }
 
     /// The next change of interest.
@@ -352,7 +403,7 @@ impl<'a> Replay<'a> {
         let is_wanted = self
             .head
             .collection(uuid)
-            .is_some_and(|found| self.interest.namespaces.contains(found.namespace()));
+            .is_some_and(|found| self.warned.0.contains(found.namespace()) && self.position.ts > self.warned.1);
         if !is_wanted || self.filter.as_ref() == Some(self.head.filter()) {
             return Ok(());
         }
@@ -448,6 +499,14 @@ impl<'a> Replay<'a> {
             _ => Vec::new(),
         };
         Detail::Definition(Box::new(Redefined {
+            sets_expiry: match effect {
+                Effect::CreateIndexes { specs, .. } => specs.iter().any(|spec| has_expiry(spec)),
+                Effect::CollMod { body, .. } => {
+                    let index = raw::find(body, "index").ok().and_then(|index| index?.document());
+                    has_expiry(body) || index.is_some_and(has_expiry)
+                }
+                _ => false,
+            },
             before: self
                 .head
                 .collection(uuid)
@@ -458,6 +517,10 @@ impl<'a> Replay<'a> {
                 .collect(),
         }))
     }
+}
+
+fn has_expiry(spec: &[u8]) -> bool {
+    matches!(raw::find(spec, "expireAfterSeconds"), Ok(Some(_)))
 }
 
 /// The time at which a transaction over several shards commits on all of them. Its entries come later.

@@ -2,11 +2,20 @@
 //!
 //! A run writes in one session, and its id is the first half of that session's UUID. So the oplog itself shows what it wrote.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use headwater_model::Ts;
+use headwater_model::{Namespace, Ts};
 use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::Operation;
+
+use super::incidents::{hash, operation_code};
+use super::replay::{Event, Origin};
+use super::selector::Kind;
+
+/// A run changes definitions within this time of its plan. Commands have no session in the oplog, so only that marks them.
+const STEPS_WITHIN_SECONDS: u32 = 3600;
 
 /// The id of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +43,55 @@ impl FromStr for RunId {
     }
 }
 
+/// What a run takes back, in the few bytes that an audit entry has. The sets are Bloom filters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// The kinds of the selected changes.
+    kinds: u128,
+    /// The commands that it runs.
+    steps: u64,
+    /// The number of selected changes; 0 if it may leave others of their kinds and their time.
+    pub(super) changes: u64,
+}
+
+impl Footprint {
+    /// That of a rewind of a collection, which is whole unless it keeps any document.
+    pub fn of_rewind(name: &Namespace, is_whole: bool) -> Footprint {
+        Footprint {
+            kinds: bits(name, &[]),
+            steps: 0,
+            changes: if is_whole { u32::MAX.into() } else { 0 },
+        }
+    }
+
+    pub(super) fn add_kind(&mut self, kind: &Kind) {
+        self.kinds |= bits_of(kind);
+    }
+
+    pub(super) fn add_step(&mut self, operation: Operation, name: &Namespace) {
+        self.steps |= bits_of_step(operation, name);
+    }
+}
+
+fn bits(name: &Namespace, more: &[&[u8]]) -> u128 {
+    let hash = hash(&[&[name.db.as_bytes(), name.coll.as_bytes()], more].concat());
+    (0..4).fold(0, |bits, n| bits | 1 << ((hash >> (7 * n)) % 128))
+}
+
+fn bits_of(kind: &Kind) -> u128 {
+    let more = [
+        operation_code(kind.operation),
+        &[kind.has_session.into()],
+        kind.fields.as_bytes(),
+    ];
+    bits(&kind.namespace, &more)
+}
+
+fn bits_of_step(operation: Operation, name: &Namespace) -> u64 {
+    let bits = bits(name, &[operation_code(operation)]);
+    bits as u64 | (bits >> 64) as u64
+}
+
 /// What is recorded of a run before its first write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
@@ -47,6 +105,12 @@ pub struct Run {
     pub planned: Ts,
     /// The runs whose writes it takes back.
     pub reverts: Vec<RunId>,
+    /// What it takes back. Runs before 0.4.0, and those that take back others, have an empty one.
+    pub footprint: Footprint,
+    /// The daemon that carries it out.
+    pub node: Option<u64>,
+    /// Whether it has ended without a conflict. Only its outcome has this.
+    pub is_complete: bool,
 }
 
 impl Run {
@@ -63,12 +127,18 @@ impl Run {
             until,
             planned,
             reverts,
+            footprint: Footprint { kinds, steps, changes },
+            node,
+            ..
         } = self;
-        let reverts: Vec<String> = reverts.iter().map(RunId::to_string).collect();
-        format!(
-            "run={id}&since={since}&until={until}&planned={planned}&reverts={}",
-            reverts.join(",")
-        )
+        let reverts = Vec::from_iter(reverts.iter().map(RunId::to_string)).join(",");
+        let mut path = format!("run={id}&since={since}&until={until}&planned={planned}&reverts={reverts}");
+        // Eight runs fill the entry.
+        if reverts.is_empty() {
+            path += &format!("&kinds={kinds:x}&steps={steps:x}&changes={changes}");
+            path.extend(node.map(|node| format!("&node={node}")));
+        }
+        path
     }
 
     /// Reads [`Run::path`]; `None` for the path of a request.
@@ -81,7 +151,77 @@ impl Run {
             until: field("until=")?.parse().ok()?,
             planned: field("planned=")?.parse().ok()?,
             reverts: field("reverts=")?.split(',').flat_map(str::parse).collect(),
+            footprint: field("kinds=").map_or(Some(Footprint::default()), |kinds| {
+                Some(Footprint {
+                    kinds: u128::from_str_radix(kinds, 16).ok()?,
+                    steps: u64::from_str_radix(field("steps=")?, 16).ok()?,
+                    changes: field("changes=")?.parse().ok()?,
+                })
+            })?,
+            node: field("node=").and_then(|node| node.parse().ok()),
+            is_complete: false,
         })
+    }
+}
+
+/// The recorded runs of a deployment.
+#[derive(Default)]
+pub struct Runs(BTreeMap<RunId, Run>);
+
+impl FromIterator<Run> for Runs {
+    fn from_iter<I: IntoIterator<Item = Run>>(runs: I) -> Runs {
+        Runs(runs.into_iter().map(|run| (run.id, run)).collect())
+    }
+}
+
+impl Runs {
+    pub(super) fn all(&self) -> impl Iterator<Item = &Run> {
+        self.0.values()
+    }
+
+    /// The run that has a session.
+    pub(super) fn of(&self, origin: Option<Origin>) -> Option<&Run> {
+        self.0.get(&RunId::of(origin?.session))
+    }
+
+    /// The run that made a change.
+    pub(super) fn author(&self, event: &Event) -> Option<&Run> {
+        if !matches!(
+            event.operation,
+            Operation::Create | Operation::CreateIndex | Operation::Rename
+        ) {
+            return self.of(event.origin);
+        }
+        let step = bits_of_step(event.operation, &event.namespace);
+        let is_soon =
+            |run: &Run| run.planned < event.at && event.at.seconds() - run.planned.seconds() <= STEPS_WITHIN_SECONDS;
+        let authors = self
+            .all()
+            .filter(|run| run.footprint.steps & step == step && is_soon(run));
+        authors.max_by_key(|run| run.planned)
+    }
+
+    /// The runs that took back changes of a kind between two positions, and were not taken back themselves.
+    pub(super) fn that_reverted(&self, kind: &Kind, first: Ts, last: Ts) -> Vec<RunId> {
+        let has_kind = |run: &Run| {
+            let has = |bits: u128| run.footprint.kinds & bits == bits;
+            has(bits_of(kind)) || kind.operation.is_of_document() && has(bits(&kind.namespace, &[]))
+        };
+        let runs = self
+            .all()
+            .filter(|run| run.since < last && first <= run.until && has_kind(run) && self.stands(run));
+        runs.map(|run| run.id).collect()
+    }
+
+    fn stands(&self, run: &Run) -> bool {
+        let mut later = self.all().filter(|other| other.planned > run.planned);
+        !later.any(|other| other.reverts.contains(&run.id) && self.stands(other))
+    }
+
+    /// The number of changes that these runs have taken back for certain.
+    pub(super) fn completed(&self, ids: &[RunId]) -> u64 {
+        let runs = ids.iter().filter_map(|id| self.0.get(id)).filter(|run| run.is_complete);
+        runs.map(|run| run.footprint.changes).sum()
     }
 }
 
@@ -100,9 +240,24 @@ mod tests {
             until: at,
             planned: at,
             reverts: vec![id; limits::UNDONE_RUNS_MAX],
+            footprint: Footprint::default(),
+            node: None,
+            is_complete: false,
         };
-        assert!(run.path().len() <= limits::AUDIT_TEXT_MAX_BYTES);
-        assert_eq!(Run::of_path(&run.path()), Some(run));
+        let other = Run {
+            reverts: Vec::new(),
+            footprint: Footprint {
+                kinds: u128::MAX,
+                steps: u64::MAX,
+                changes: u64::MAX,
+            },
+            node: Some(u64::MAX),
+            ..run.clone()
+        };
+        for run in [run, other] {
+            assert!(run.path().len() <= limits::AUDIT_TEXT_MAX_BYTES);
+            assert_eq!(Run::of_path(&run.path()), Some(run));
+        }
         assert_eq!(Run::of_path("/api/v1/deployments/shop/undo"), None);
     }
 }

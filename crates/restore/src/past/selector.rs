@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headwater_model::limits;
+use headwater_model::{Namespace, limits};
 use headwater_oplog::raw;
 use headwater_oplog::record::{ChangeBody, Record};
 use headwater_protocol::agent::Refusal;
@@ -14,6 +14,7 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Filter};
 
+use super::incidents::{IncidentId, hash};
 use super::query::parsed;
 use super::replay::{Detail, Event, Origin};
 use super::runs::RunId;
@@ -21,6 +22,33 @@ use crate::naming::Namespaces;
 
 /// The path of an update that is logged as a whole document.
 pub(super) const WHOLE: &str = "*";
+
+/// What changes have in common if one statement can have made them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Kind {
+    pub namespace: Namespace,
+    pub operation: Operation,
+    pub has_session: bool,
+    /// As in `--fields`; empty for other operations than updates.
+    pub fields: String,
+}
+
+impl Kind {
+    /// The kind of a change, and the hash of the values that an update wrote; 0 if it has none.
+    pub fn of(event: &Event) -> (Kind, u32) {
+        let (fields, values) = match &event.detail {
+            Detail::Document(_, record) => written(event.operation, record),
+            Detail::Definition(_) => Default::default(),
+        };
+        let kind = Kind {
+            namespace: event.namespace.clone(),
+            operation: event.operation,
+            has_session: event.origin.is_some(),
+            fields,
+        };
+        (kind, values)
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Sessions {
@@ -36,6 +64,8 @@ pub struct Selector {
     pub namespaces: Namespaces,
     /// The runs whose writes are selected.
     pub written_by: Vec<RunId>,
+    /// The incident whose changes are selected.
+    pub incident: Option<IncidentId>,
     operations: Vec<Operation>,
     fields: Vec<String>,
     session: Option<Sessions>,
@@ -66,6 +96,11 @@ impl Selector {
                 "--written-by takes at most {most} runs; begin with the newest"
             )));
         }
+        if selection.incident.is_some() && !selection.written_by.is_empty() {
+            return Err(Refusal::invalid(
+                "an incident has no writes of runs; pass either --incident or --written-by",
+            ));
+        }
         let session = |text: &str| match text {
             "none" => Ok(Sessions::Without),
             "any" => Ok(Sessions::Any),
@@ -86,6 +121,7 @@ impl Selector {
                 .iter()
                 .map(|id| id.parse())
                 .collect::<Result<_, _>>()?,
+            incident: selection.incident.as_deref().map(str::parse).transpose()?,
             operations: selection.operations.clone(),
             fields: selection.fields.iter().map(|list| canonical(list)).collect(),
             session: selection.session.as_deref().map(session).transpose()?,
@@ -102,6 +138,28 @@ impl Selector {
     /// Whether it names sessions by their ids.
     pub(super) fn names_session(&self) -> bool {
         matches!(self.session, Some(Sessions::One(_))) || self.transaction.is_some() || !self.written_by.is_empty()
+    }
+
+    /// Whether a search lists the changes of a collection. By default it lists those of views and accounts too.
+    pub fn lists(&self, event: &Event) -> bool {
+        let is_of_default = self.namespaces == Namespaces::OfUsers && event.operation.is_of_document();
+        event.is_in(&self.namespaces) || is_of_default && is_of_users(event)
+    }
+
+    /// Whether an undo follows the changes of a collection.
+    pub fn follows(&self, event: &Event) -> bool {
+        let is_default = self.namespaces == Namespaces::OfUsers;
+        match &self.incident {
+            None => event.is_in(&self.namespaces) || is_default && holds_views(&event.namespace),
+            Some(id) => {
+                (event.is_in(&self.namespaces) || is_default && is_of_users(event))
+                    && event
+                        .renamed_to
+                        .iter()
+                        .chain([&event.namespace])
+                        .any(|name| id.may_concern(name))
+            }
+        }
     }
 
     /// Whether a change in a chosen collection is selected, as far as its oplog entry shows.
@@ -127,6 +185,7 @@ impl Selector {
                 .is_none_or(|wanted| origin.map(Origin::id) == Some(wanted))
             && (self.written_by.is_empty() || session.is_some_and(|id| self.written_by.contains(&RunId::of(id))))
             && (self.fields.is_empty() || record.is_some_and(has_fields))
+            && self.incident.as_ref().is_none_or(|id| id.has(event))
     }
 
     /// Whether the document before and after a change meets the filters.
@@ -143,6 +202,24 @@ impl Selector {
         }
         Ok(true)
     }
+}
+
+/// Whether the documents of a collection are the definitions of views.
+pub(super) fn holds_views(name: &Namespace) -> bool {
+    name.coll == "system.views"
+}
+
+pub(super) fn holds_accounts_or_views(name: &Namespace) -> bool {
+    match name.db.as_str() {
+        "admin" => ["system.users", "system.roles"].contains(&name.coll.as_str()),
+        "config" | "local" => false,
+        _ => holds_views(name),
+    }
+}
+
+/// Whether a change is about something that users have made, and not the server.
+pub(super) fn is_of_users(event: &Event) -> bool {
+    event.is_in(&Namespaces::OfUsers) || holds_accounts_or_views(&event.namespace)
 }
 
 fn session_id(text: &str) -> Option<u128> {
@@ -165,14 +242,19 @@ fn canonical(list: &str) -> String {
 
 /// The paths that an update names, as `--fields` takes them; empty for other operations. A path ends at an array.
 pub(super) fn fields_of(operation: Operation, record: &Record) -> String {
+    written(operation, record).0
+}
+
+/// Those paths, and a hash of their new values if the update is logged as a difference.
+fn written(operation: Operation, record: &Record) -> (String, u32) {
     let body = match record {
-        _ if operation != Operation::Update => return String::new(),
+        _ if operation != Operation::Update => return Default::default(),
         Record::Changes(changes) => changes.first().map(|change| &change.body),
         _ => None,
     };
-    let mut paths = Vec::new();
+    let (mut paths, mut values) = (Vec::new(), 0);
     match body {
-        Some(ChangeBody::V2(diff)) => of_diff(diff, "", &mut paths),
+        Some(ChangeBody::V2(diff)) => values = of_diff(diff, "", &mut paths) as u32,
         Some(ChangeBody::V1 { modifiers, .. }) => {
             let operators = raw::elements(modifiers)
                 .flatten()
@@ -187,21 +269,30 @@ pub(super) fn fields_of(operation: Operation, record: &Record) -> String {
                 paths.push(Vec::from_iter(names.map(|(_, name)| name)).join("."));
             }
         }
-        _ => return WHOLE.to_owned(),
+        _ => return (WHOLE.to_owned(), 0),
     }
-    canonical(&paths.join(","))
+    (canonical(&paths.join(",")), values)
 }
 
-fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>) {
+/// Returns the hash of the values. It does not depend on whether the fields existed.
+fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>) -> u64 {
     let path = |name: &[u8]| [prefix, &String::from_utf8_lossy(name)].concat();
+    let mut values = 0;
     for section in raw::elements(diff).flatten() {
         let mut fields = raw::elements(section.value).flatten();
         match section.name.strip_prefix(b"s") {
-            Some(name) if fields.next().is_some_and(|first| first.name == b"a") => paths.push(path(name)),
-            Some(name) => of_diff(section.value, &(path(name) + "."), paths),
-            None => paths.extend(fields.map(|field| path(field.name))),
+            Some(name) if fields.next().is_some_and(|first| first.name == b"a") => {
+                paths.push(path(name));
+                values ^= hash(&[name, section.value]);
+            }
+            Some(name) => values ^= hash(&[name, &of_diff(section.value, &(path(name) + "."), paths).to_be_bytes()]),
+            None => fields.for_each(|field| {
+                paths.push(path(field.name));
+                values ^= hash(&[field.name, field.value]);
+            }),
         }
     }
+    values
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use headwater_oplog::raw::{self, Element};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{DocumentVersion, Operation};
 
+use super::replay::Origin;
+use super::selector::session_text;
 use super::{check_memory, json};
 
 /// Memory of a state beside its document.
@@ -29,6 +31,7 @@ pub fn key(id: &str) -> Result<DocumentKey, Refusal> {
 
 struct State {
     operation: Option<Operation>,
+    origin: Option<Origin>,
     document: Option<Vec<u8>>,
 }
 
@@ -45,7 +48,7 @@ impl Versions {
         &mut self,
         at: Ts,
         member: usize,
-        operation: Option<Operation>,
+        (operation, origin): (Option<Operation>, Option<Origin>),
         document: Option<&[u8]>,
     ) -> Result<(), Refusal> {
         self.bytes += document.map_or(0, <[u8]>::len) + STATE_OVERHEAD;
@@ -55,6 +58,7 @@ impl Versions {
             member,
             State {
                 operation,
+                origin,
                 document: document.map(<[u8]>::to_vec),
             },
         ));
@@ -84,6 +88,7 @@ fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVer
     Ok(DocumentVersion {
         at: at.into(),
         operation,
+        session: state.origin.map(|origin| session_text(origin.session)),
         fields,
         document: state.document.as_deref().map(json::relaxed).transpose()?,
     })

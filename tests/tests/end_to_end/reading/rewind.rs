@@ -180,10 +180,8 @@ async fn every_advised_command_works_and_none_is_a_rewind() -> Result<()> {
             format!("changes --since {since} --op update"),
             &["query", "diff", "restore", "undo"][..],
         ),
-        (
-            format!("changes --since {since} --op delete"),
-            &["query", "diff", "restore", "undo"],
-        ),
+        // A single write is no incident.
+        (format!("changes --since {since} --op delete"), &[]),
         (rewind, &["diff", "undo"]),
     ] {
         let shown = text(headwater, &command).await?;

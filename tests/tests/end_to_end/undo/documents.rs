@@ -36,10 +36,7 @@ async fn conflicts_are_named_and_can_be_decided(site: &Site<'_>, env: &TestEnvir
     }
     members.delete_one(doc! { "_id": 4 }).await?;
     let mistake = site.advised(&format!("--since {since}")).await?;
-    assert!(
-        mistake.contains("--op update --fields tier --session none"),
-        "{mistake}"
-    );
+    assert!(mistake.starts_with("--incident "), "{mistake}");
     members.update_many(doc! {}, doc! { "$unset": { "pad": 1 } }).await?;
     let damaged = site.bytes("club.members").await?;
 

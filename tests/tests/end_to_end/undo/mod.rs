@@ -2,6 +2,7 @@
 
 mod catalog;
 mod documents;
+mod incidents;
 mod random;
 mod traffic;
 

@@ -6,6 +6,7 @@
 //! - [`mod@search`]: searches the oplog; [`mod@undo`] plans how changes in it are taken back.
 
 pub mod answer;
+mod changes;
 pub mod reading;
 mod recent;
 pub mod search;

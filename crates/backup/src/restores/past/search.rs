@@ -1,4 +1,4 @@
-//! Searches the stored oplog: for bursts of changes, and for the versions of one document.
+//! Searches the stored oplog: what a search covers, and the versions of one document.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,15 +7,11 @@ use headwater_model::{Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_protocol::past::{ChangesRequest, Operation, PastLine, VersionsRequest};
+use headwater_protocol::past::{Operation, PastLine, VersionsRequest};
 use headwater_restore::materialize::select;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::past::Lines;
-use headwater_restore::past::bursts::Bursts;
-use headwater_restore::past::dataset::Dataset;
-use headwater_restore::past::journal::{Followed, Journal};
 use headwater_restore::past::replay::{Follow, Interest, Replay};
-use headwater_restore::past::selector::Selector;
 use headwater_restore::past::stretches::{Stretch, stretches};
 use headwater_restore::past::versions::Versions;
 use headwater_restore::plan::{Restorable, restorable};
@@ -29,8 +25,6 @@ use crate::restores::inventory::inventory;
 use crate::restores::members::refused;
 use crate::restores::plan::plan_at;
 
-/// How far back `changes` searches by default. Its cost grows with the oplog, and users look for a recent mistake.
-const RECENT_SECONDS: u32 = 3600;
 /// An idle server writes an empty entry at least this often.
 const IDLE_SECONDS: u32 = 20;
 
@@ -38,101 +32,6 @@ const IDLE_SECONDS: u32 = 20;
 pub(super) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
 
 impl Reading {
-    /// Sends the bursts that a request asks for.
-    pub async fn changes(&self, request: &ChangesRequest, selector: &Selector, out: &Lines) -> Result<(), Refusal> {
-        let (window, coverage) = self
-            .window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS)
-            .await?;
-        let reads_documents = selector.has_filter() || request.example;
-        let interest = Interest {
-            namespaces: selector.namespaces.clone(),
-            operations: request.operations.clone(),
-            follow: Follow::Nothing,
-        };
-        let (mut bursts, mut searched) = (Bursts::default(), 0);
-        for (set, stretches) in window {
-            for stretch in &stretches {
-                searched = searched.max(stretch.until.seconds() - stretches[0].start.until.seconds());
-                if reads_documents {
-                    self.count_matching(set, stretch, selector, &mut bursts, out).await?;
-                } else if let Some(mut replay) = self.start_replay(set, stretch, &interest, out).await? {
-                    while let Some(event) = replay.next().await? {
-                        if selector.admits(&event) {
-                            bursts.add(event)?;
-                        }
-                    }
-                    bursts.add_actions(replay.into_actions());
-                }
-            }
-        }
-        let example = bursts
-            .example
-            .take()
-            .filter(|_| request.example)
-            .map(PastLine::Difference);
-        let limit = request.limit.map_or(usize::MAX, |limit| limit as usize);
-        let (found, left_out) = bursts.finish(limit, &request.selection(), searched);
-        for line in coverage.into_iter().chain(example) {
-            out.send(line).await?;
-        }
-        for burst in found {
-            out.send(PastLine::Burst(Box::new(burst))).await?;
-        }
-        if left_out > 0 {
-            out.remark(format!(
-                "smaller bursts are left out: {left_out}; raise --limit to see them"
-            ))
-            .await?;
-        }
-        Ok(())
-    }
-
-    /// Counts the changes of documents in a stretch that meet the filters.
-    async fn count_matching(
-        &self,
-        set: &Arc<ReplicaSetContext>,
-        stretch: &Stretch,
-        selector: &Selector,
-        bursts: &mut Bursts,
-        out: &Lines,
-    ) -> Result<(), Refusal> {
-        let (everything, mut followed) = (Interest::everything(), Followed::new());
-        let histories = loop {
-            let Some(mut replay) = self.start_replay(set, stretch, &everything, out).await? else {
-                return Ok(());
-            };
-            let mut journal = Journal::new(&self.scratch, followed.clone());
-            while let Some(event) = replay.next().await? {
-                let is_chosen = event.is_in(&selector.namespaces);
-                if is_chosen || journal.follows(event.collection) {
-                    let is_candidate = is_chosen && selector.admits(&event);
-                    journal.add(event, 0, is_candidate).await?;
-                }
-            }
-            let histories = journal.finish();
-            if histories.renamed == followed {
-                break histories;
-            }
-            followed = histories.renamed;
-        };
-        let start = self
-            .materialize(
-                set,
-                &stretch.start,
-                &histories.names()?,
-                Uuids::new(),
-                self.scratch.clone(),
-            )
-            .await?;
-        bursts
-            .add_matching(
-                &histories,
-                &Dataset::of_replica_set(stretch.start.until, start),
-                selector,
-            )
-            .await
-    }
-
     /// Sends the versions of one document.
     pub async fn versions(
         &self,
@@ -169,7 +68,12 @@ impl Reading {
                             continue;
                         }
                     };
-                    versions.add(event.at, member, Some(event.operation), document.as_deref())?;
+                    versions.add(
+                        event.at,
+                        member,
+                        (Some(event.operation), event.origin),
+                        document.as_deref(),
+                    )?;
                 }
                 for (at, end) in replay.into_actions().ends_of_renames {
                     looks.extend(looks.get(&at).copied().map(|operation| (end, operation)));
@@ -183,7 +87,7 @@ impl Reading {
             {
                 Ok(dataset) => {
                     let document = dataset.by_key(name)?.get(key).await?.pop();
-                    versions.add(at, window.len(), operation, document.as_deref())?;
+                    versions.add(at, window.len(), (operation, None), document.as_deref())?;
                 }
                 // The backups of the members begin at different instants, and only the last of them shows the cluster.
                 Err(refusal) if refusal.kind == RefusalKind::NotRestorable && operation.is_none() => {}

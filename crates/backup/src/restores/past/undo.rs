@@ -57,7 +57,7 @@ impl Reading {
                     if replay.excludes(&event) {
                         continue;
                     }
-                    if event.at > since && event.is_in(&intent.selector.namespaces) {
+                    if event.at > since && intent.selector.follows(&event) {
                         changed
                             .entry(event.collection)
                             .or_insert_with(|| event.namespace.clone());
@@ -93,7 +93,7 @@ impl Reading {
                 replacements.insert(position, self.open(&at(position), &Namespaces::One(name)).await?);
             }
             return UndoPlan::new(
-                &survey,
+                &mut survey,
                 &histories,
                 catalog,
                 [&start, &present],

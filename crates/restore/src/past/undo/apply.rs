@@ -203,6 +203,6 @@ impl Purpose for Undoing<'_> {
     }
 
     async fn report(&mut self) -> Result<(), Refusal> {
-        self.out.send(PastLine::Undo(self.view.clone())).await
+        self.out.send(PastLine::Undo(Box::new(self.view.clone()))).await
     }
 }

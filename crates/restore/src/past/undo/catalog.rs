@@ -24,7 +24,7 @@ use crate::materialize::described;
 use crate::naming::Namespaces;
 use crate::past::dataset::Dataset;
 use crate::past::journal::{Continuation, Followed, Histories, named};
-use crate::past::replay::{Detail, Event, Redefined};
+use crate::past::replay::Event;
 use crate::routing::is_copy_of_resharding;
 use crate::source::{PointInTimeCollection, PointInTimeView};
 
@@ -40,6 +40,15 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// How the oplog shows it.
+    pub fn operation(&self) -> Operation {
+        match self {
+            Action::Rename(..) => Operation::Rename,
+            Action::Create(_) | Action::View(_) => Operation::Create,
+            Action::Index(_) => Operation::CreateIndex,
+        }
+    }
+
     pub fn namespace(&self) -> &Namespace {
         match self {
             Action::Rename(name, _) => name,
@@ -257,7 +266,7 @@ impl<'a> Planner<'a> {
                 .all(|other| other.collection != uuid || other.namespace == *old);
             // A cluster shows a rename only later, so the documents that it brought cannot be read.
             let (replaces, can_stay) = (self.replaces(event), self.end.members.len() == 1);
-            if is_temporary(event) {
+            if event.is_of_temporary() {
                 if replaces && can_stay && (now == Some(new) || is_gone) {
                     self.staying.insert(uuid, event);
                     continue;
@@ -321,7 +330,7 @@ impl<'a> Planner<'a> {
             self.plan.fates.insert(*uuid, None);
             let (of, after) = (None, event.at);
             self.plan.followed.insert(*uuid, Continuation { of, after });
-            if !is_temporary(event) {
+            if !event.is_of_temporary() {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
@@ -473,7 +482,7 @@ impl<'a> Planner<'a> {
         let (mut chain, mut last) = (Vec::new(), uuid);
         let events = || self.history.iter().map(|(event, _)| event);
         while let Some(drop) = events().find(|event| (event.collection, event.operation) == (last, Operation::Drop)) {
-            self.survey.intent.runs.values().find(|run| run.covers(drop.at))?;
+            self.survey.intent.runs.all().find(|run| run.covers(drop.at))?;
             let is_next = |event: &&Event| event.operation == Operation::Create && event.namespace == drop.namespace;
             last = events().filter(is_next).find(|event| event.at > drop.at)?.collection;
             chain.push((drop.at, last));
@@ -535,7 +544,7 @@ impl<'a> Planner<'a> {
             if event.operation == Create && !self.names.contains_key(&event.collection) {
                 continue;
             }
-            let (name, indexes) = (&fate.name, redefined(event).map_or(&[][..], |it| &it.indexes));
+            let (name, indexes) = (&fate.name, event.redefined().map_or(&[][..], |it| &it.indexes));
             let present = self.present(event.collection)?;
             let Some(present) = present.filter(|_| !self.staying.contains_key(&event.collection)) else {
                 self.conflict(
@@ -588,19 +597,8 @@ fn handle(name: &Namespace) -> String {
     format!("db.getSiblingDB({db}).getCollection({collection})")
 }
 
-fn is_temporary(event: &Event) -> bool {
-    before(event).is_ok_and(PointInTimeCollection::is_temporary)
-}
-
-fn redefined(event: &Event) -> Option<&Redefined> {
-    match &event.detail {
-        Detail::Definition(redefined) => Some(redefined),
-        Detail::Document(..) => None,
-    }
-}
-
 fn before(event: &Event) -> Result<&PointInTimeCollection, Refusal> {
-    let before = redefined(event).and_then(|it| it.before.as_ref());
+    let before = event.redefined().and_then(|it| it.before.as_ref());
     before.ok_or_else(|| Refusal::internal(format!("the definition of {} cannot be read", event.namespace)))
 }
 

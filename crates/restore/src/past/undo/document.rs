@@ -176,7 +176,7 @@ impl<'a> Course<'a> {
             // The undo of an undo makes the mistake again.
             return self.skip(after);
         }
-        for run in self.intent.runs.values().filter(|run| run.covers(at)) {
+        for run in self.intent.runs.all().filter(|run| run.covers(at)) {
             self.checkpoints.entry(run.id).or_insert_with(|| Checkpoint {
                 present: self.present.clone(),
                 wanted: self.wanted.clone(),

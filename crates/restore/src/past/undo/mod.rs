@@ -1,6 +1,6 @@
 //! Takes back a set of changes at the source, and keeps all others. It never guesses, and never drops a collection.
 //!
-//! 1. `survey` takes every change from the begin of the selection to the present.
+//! 1. `survey` takes every change from the begin of the selection to the present, and notes its `leftovers`.
 //! 2. `catalog` decides what happens to collections and indexes.
 //! 3. `plan` follows each selected `document` through its changes; `merge` keeps the later ones.
 //! 4. `apply` changes the source. It merges what applications have written since the plan in the same way.
@@ -11,32 +11,35 @@ mod apply;
 mod catalog;
 mod document;
 mod expiry;
+mod leftovers;
 mod merge;
 mod plan;
 mod survey;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::undo::{Preference, UndoRequest};
 
 use super::replay::Origin;
-use super::runs::{Run, RunId};
-use super::selector::Selector;
+use super::runs::{Run, Runs};
+use super::selector::{Selector, holds_views};
 use super::versions;
 pub use catalog::CatalogPlan;
+pub use leftovers::NEARBY_SECONDS;
 use merge::Rules;
 pub use plan::UndoPlan;
-pub use survey::{NEARBY_SECONDS, Survey};
+pub use survey::Survey;
 
 /// A valid request.
 pub struct Intent {
     /// The changes to take back.
     pub selector: Selector,
     /// The earlier runs of the deployment.
-    pub runs: BTreeMap<RunId, Run>,
+    pub runs: Runs,
     counters: Vec<String>,
     keep_fields: Vec<String>,
     prefer: Option<Preference>,
@@ -58,7 +61,7 @@ impl Intent {
         }
         Ok(Intent {
             selector: Selector::new(&request.selection)?,
-            runs: BTreeMap::new(),
+            runs: Runs::default(),
             counters: request.counters.clone(),
             keep_fields: request.keep_fields.clone(),
             prefer: request.prefer,
@@ -81,11 +84,6 @@ impl Intent {
     }
 
     fn run_of(&self, origin: Option<Origin>) -> Option<&Run> {
-        self.runs.get(&RunId::of(origin?.session))
+        self.runs.of(origin)
     }
-}
-
-/// Whether the documents of a collection are the definitions of views.
-fn holds_views(name: &Namespace) -> bool {
-    name.coll == "system.views"
 }

@@ -20,6 +20,7 @@ use super::{Survey, holds_views};
 use crate::definitions;
 use crate::past::dataset::Dataset;
 use crate::past::journal::{Histories, Reader};
+use crate::past::runs::{Footprint, RunId};
 use crate::past::spool::{Sorted, Spool};
 use crate::past::writer::Writes;
 use crate::past::writer::graph::Graph;
@@ -40,6 +41,10 @@ pub struct UndoPlan {
     pub end: Ts,
     /// The counts.
     pub view: UndoView,
+    /// What the record of its run says of it.
+    pub footprint: Footprint,
+    /// The last write of each earlier run, from a minute before the selection on.
+    pub last_writes: BTreeMap<RunId, Ts>,
     pub(super) catalog: CatalogPlan,
     pub(super) writes: Writes,
     /// The UUIDs of all collections at the end, by which the source is recognised.
@@ -51,7 +56,7 @@ impl UndoPlan {
     /// `start` must have the documents of [`Histories::names`], and in a cluster `end` those of [`CatalogPlan::names`].
     /// `replacements` has those of [`CatalogPlan::replacements`].
     pub async fn new(
-        survey: &Survey<'_>,
+        survey: &mut Survey<'_>,
         histories: &Histories,
         catalog: CatalogPlan,
         [start, end]: [&Dataset; 2],
@@ -60,9 +65,10 @@ impl UndoPlan {
     ) -> Result<UndoPlan, Refusal> {
         let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
         let mut draft = Draft {
-            survey,
+            survey: &*survey,
             view: UndoView {
                 changes: selected.clone().count() as u64,
+                sessions: survey.sessions(),
                 ..UndoView::default()
             },
             names: selected.map(|(event, _)| event.namespace.clone()).collect(),
@@ -71,6 +77,7 @@ impl UndoPlan {
             conflicts: Spool::new(scratch),
             replaced: 0,
             revived: 0,
+            filtered: 0,
             expired: BTreeMap::new(),
             has_clear_example: false,
             replacements,
@@ -92,7 +99,13 @@ impl UndoPlan {
                 "no change is selected; `headwater changes` takes the same options, and shows what they select";
             return Err(Refusal::new(RefusalKind::Conflict, message));
         }
-        draft.finish(end, scratch).await
+        let filtered = draft.filtered;
+        let mut plan = draft.finish(end, scratch).await?;
+        let findings = survey.findings(filtered);
+        plan.catalog.remarks.extend(findings.warnings);
+        plan.view.left.extend(findings.left);
+        plan.view.uncertain = findings.uncertain;
+        Ok(plan)
     }
 
     /// Whether carrying it out would change the source.
@@ -114,7 +127,7 @@ impl UndoPlan {
             ))
             .await?;
         }
-        out.send(PastLine::Undo(self.view.clone())).await
+        out.send(PastLine::Undo(Box::new(self.view.clone()))).await
     }
 }
 
@@ -129,6 +142,8 @@ struct Draft<'a> {
     replaced: u64,
     /// Documents that return although they did not exist at the begin.
     revived: u64,
+    /// Changes that fail only a filter.
+    filtered: u64,
     /// Documents that a TTL index deletes again.
     expired: BTreeMap<Namespace, u64>,
     has_clear_example: bool,
@@ -209,6 +224,7 @@ impl Draft<'_> {
                     &states[1..],
                 )
                 .await?;
+                self.filtered += course.filtered;
                 if course.selected_at.is_some() {
                     self.view.changes += course.changes;
                     course.is_ambiguous |= sharded.is_some() && at_end.get(&key).await? != course.present.as_slice();
@@ -336,7 +352,13 @@ impl Draft<'_> {
                 .await?;
         }
         self.warn();
+        let mut footprint = self.survey.footprint;
+        for action in self.catalog.first.iter().chain(&self.catalog.last) {
+            footprint.add_step(action.operation(), action.namespace());
+        }
         Ok(UndoPlan {
+            footprint,
+            last_writes: self.survey.last_writes.clone(),
             since: self.survey.since,
             until: self.survey.until,
             end: end.at,
@@ -387,10 +409,17 @@ impl Draft<'_> {
                 .remarks
                 .extend((count > 0).then(|| format!("{what}: {count}")));
         }
-        self.catalog.remarks.extend(self.expired.iter().map(|(name, count)| {
+        // A few would have expired without the incident too.
+        let is_in_vain =
+            self.survey.intent.selector.incident.is_some() && 2 * self.expired.values().sum::<u64>() > self.view.write;
+        let list = if is_in_vain {
+            &mut self.view.left
+        } else {
+            &mut self.catalog.remarks
+        };
+        list.extend(self.expired.iter().map(|(name, count)| {
             format!("a TTL index of {name} deletes expired documents again within a minute: {count}")
         }));
-        self.catalog.remarks.extend(self.survey.warnings());
     }
 }
 

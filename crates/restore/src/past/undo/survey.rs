@@ -1,52 +1,24 @@
-//! Takes the changes of a replay for an undo, and notices those that resemble the selected ones.
+//! Takes the changes of a replay for an undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_oplog::raw;
 use headwater_oplog::record::Record;
 use headwater_protocol::agent::Refusal;
-use headwater_protocol::past::Operation;
 
-use super::{Intent, holds_views};
-use crate::naming::Namespaces;
+use super::Intent;
+use super::leftovers::{Findings, Leftovers};
 use crate::past::check_memory;
 use crate::past::journal::Journal;
 use crate::past::replay::{Detail, Event};
-use crate::past::selector::{WHOLE, fields_of};
+use crate::past::runs::{Footprint, RunId};
+use crate::past::selector::{Kind, session_text};
 
-/// Similar changes within this time of a selection get a warning: a statement can stall, and users round times.
-pub const NEARBY_SECONDS: u32 = 60;
-/// Such warnings in one plan; the largest counts come first.
-const WARNINGS: usize = 5;
+/// A plan names so many sessions.
+const SESSIONS_NAMED: usize = 8;
 /// Memory of a change of a definition, with the options and indexes before it.
 const DEFINITION_BYTES: usize = 4096;
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Shape {
-    namespace: Namespace,
-    operation: Operation,
-    fields: String,
-    has_session: bool,
-}
-
-impl Shape {
-    /// Whether one statement can have made both. The oplog leaves out fields that had their new value already, and has the
-    /// whole document where that is shorter.
-    fn resembles(&self, other: &Shape) -> bool {
-        let shares_path = self
-            .fields
-            .split(',')
-            .any(|path| other.fields.split(',').any(|theirs| path == theirs));
-        let has_paths = |shape: &Shape| !["", WHOLE].contains(&shape.fields.as_str());
-        (&self.namespace, self.operation) == (&other.namespace, other.operation)
-            && if has_paths(self) && has_paths(other) {
-                shares_path
-            } else {
-                self.has_session == other.has_session
-            }
-    }
-}
 
 /// What a replay has shown beside the changes of documents.
 pub struct Survey<'a> {
@@ -66,8 +38,12 @@ pub struct Survey<'a> {
     pub(super) written_until: BTreeMap<CollectionUuid, Ts>,
     /// The earlier runs whose writes the options would select.
     spared: BTreeSet<String>,
-    selected: BTreeSet<Shape>,
-    nearby: BTreeMap<Shape, u64>,
+    /// The last write of each run.
+    pub(super) last_writes: BTreeMap<RunId, Ts>,
+    pub(super) footprint: Footprint,
+    /// The first sessions of the selected changes.
+    sessions: BTreeSet<Option<u128>>,
+    leftovers: Leftovers<'a>,
 }
 
 impl<'a> Survey<'a> {
@@ -84,8 +60,10 @@ impl<'a> Survey<'a> {
             with_kept_changes: BTreeSet::new(),
             written_until: BTreeMap::new(),
             spared: BTreeSet::new(),
-            selected: BTreeSet::new(),
-            nearby: BTreeMap::new(),
+            last_writes: BTreeMap::new(),
+            footprint: Footprint::default(),
+            sessions: BTreeSet::new(),
+            leftovers: Leftovers::new(intent, [since, until, end]),
         }
     }
 
@@ -111,23 +89,30 @@ impl<'a> Survey<'a> {
             *self.transactions.entry(origin.id()).or_default() += 1;
         }
         let selector = &self.intent.selector;
-        let is_chosen = event.is_in(&selector.namespaces)
-            || selector.namespaces == Namespaces::OfUsers && holds_views(&event.namespace);
-        if !is_chosen && !journal.follows(event.collection) {
-            return Ok(());
+        let (is_chosen, run) = (selector.follows(&event), self.intent.run_of(event.origin));
+        if let Some(run) = run {
+            let last = self.last_writes.entry(run.id).or_insert(event.at);
+            *last = event.at.max(*last);
         }
         // Otherwise the same command would take back its own first attempt.
-        let is_spared = self.intent.run_of(event.origin).is_some() && !selector.names_session();
+        let is_spared = run.is_some() && !selector.names_session();
         let fits = is_chosen && is_in_time && selector.admits(&event);
         let is_candidate = fits && !is_spared;
         if fits && is_spared {
-            self.spared
-                .extend(self.intent.run_of(event.origin).map(|run| run.id.to_string()));
+            self.spared.extend(run.map(|run| run.id.to_string()));
         }
-        if !is_spared && selector.written_by.is_empty() {
-            self.notice(&event, is_candidate);
+        let is_followed = is_chosen || journal.follows(event.collection);
+        if run.is_none() && selector.written_by.is_empty() {
+            self.leftovers.add(&event, is_followed, is_candidate);
         }
-        if event.at <= self.since {
+        if is_candidate {
+            self.footprint.add_kind(&Kind::of(&event).0);
+            self.footprint.changes += u64::from(!selector.has_filter() && !selector.names_session());
+            if self.sessions.len() <= SESSIONS_NAMED && event.operation.is_of_document() {
+                self.sessions.insert(event.origin.map(|origin| origin.session));
+            }
+        }
+        if event.at <= self.since || !is_followed {
             return Ok(());
         }
         if !event.operation.is_of_document() {
@@ -139,7 +124,7 @@ impl<'a> Survey<'a> {
             )?;
         } else if !is_candidate {
             self.with_kept_changes.insert(event.collection);
-            if self.intent.run_of(event.origin).is_none() {
+            if run.is_none() {
                 let last = self.written_until.entry(event.collection).or_insert(event.at);
                 *last = event.at.max(*last);
             }
@@ -147,44 +132,21 @@ impl<'a> Survey<'a> {
         journal.add(event, member, is_candidate).await
     }
 
-    fn notice(&mut self, event: &Event, is_candidate: bool) {
-        let Detail::Document(_, record) = &event.detail else {
-            return;
-        };
-        if event.at.seconds() > self.until.seconds().saturating_add(NEARBY_SECONDS) {
-            return;
-        }
-        let shape = Shape {
-            namespace: event.namespace.clone(),
-            operation: event.operation,
-            fields: fields_of(event.operation, record),
-            has_session: event.origin.is_some(),
-        };
-        if is_candidate {
-            self.selected
-                .extend((self.selected.len() < limits::CHANGE_SHAPES_MAX).then_some(shape));
-        } else if self.nearby.len() < limits::CHANGE_SHAPES_MAX || self.nearby.contains_key(&shape) {
-            *self.nearby.entry(shape).or_default() += 1;
+    /// The sessions of the selected changes, as `--session` takes them.
+    pub(super) fn sessions(&self) -> Vec<String> {
+        let text = |session: &Option<u128>| session.map_or_else(|| "none".to_owned(), session_text);
+        match self.sessions.len() > SESSIONS_NAMED {
+            true => vec!["any".to_owned()],
+            false => self.sessions.iter().map(text).collect(),
         }
     }
 
-    /// Warnings of changes that may belong to the mistake.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        let resembles = |shape: &Shape| self.selected.iter().any(|selected| selected.resembles(shape));
-        let mut similar: Vec<_> = self.nearby.iter().filter(|(shape, _)| resembles(shape)).collect();
-        similar.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-        let warning = |(shape, count): (&Shape, &u64)| {
-            let what = match shape.operation {
-                Operation::Insert => "inserts".to_owned(),
-                Operation::Delete => "deletions".to_owned(),
-                _ => format!("updates of {}", shape.fields),
-            };
-            let (name, with) = (&shape.namespace, if shape.has_session { "with" } else { "without" });
-            format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
-        };
-        let spared = self.spared.iter().map(|id| {
+    /// What the selection leaves. `filtered` changes fail only its filters.
+    pub(super) fn findings(&mut self, filtered: u64) -> Findings {
+        let mut findings = self.leftovers.findings(filtered);
+        findings.warnings.extend(self.spared.iter().map(|id| {
             format!("the writes of an earlier undo or rewind are not selected; --written-by {id} reverts them")
-        });
-        spared.chain(similar.into_iter().take(WARNINGS).map(warning)).collect()
+        }));
+        findings
     }
 }

@@ -18,7 +18,7 @@ use crate::operations::workspace;
 /// Follows a page.
 struct Reader {
     terminal: Terminal,
-    /// The last output of `headwater changes`, from which oplog positions are copied.
+    /// The last output of `headwater changes`, from which ids and oplog positions are copied.
     changes: String,
 }
 
@@ -50,11 +50,12 @@ impl Reader {
         Ok(())
     }
 
-    /// The command with real oplog positions in place of the examples, and with its question answered.
+    /// The command with real ids and oplog positions in place of the examples, and with its question answered.
     fn completed(&self, example: &str) -> Result<String> {
         let mut command = example.to_owned();
-        for flag in ["--since", "--until", "--at"] {
-            if let Some(position) = value_of(flag, example).filter(|value| value.contains(',')) {
+        for flag in ["--incident", "--at"] {
+            if let Some(position) = value_of(flag, example).filter(|value| flag == "--incident" || value.contains(','))
+            {
                 let printed = value_of(flag, &self.changes).with_context(|| format!("`changes` printed no {flag}"))?;
                 command = command.replace(position, printed);
             }

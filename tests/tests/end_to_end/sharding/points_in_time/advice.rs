@@ -51,6 +51,12 @@ async fn advises(env: &TestEnvironment, headwater: &Headwater, line: &str, wante
     Ok(advice.stdout + &followed.printed)
 }
 
+/// The command that searches for the drops after everything that is stored.
+async fn drops_from_now(headwater: &Headwater) -> Result<String> {
+    let end = &headwater.json(&["changes", "shop"]).await?["to"];
+    Ok(format!("changes shop --op drop --since {},{}", end["t"], end["i"]))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_that_is_advised_for_a_cluster_gives_its_data() -> Result<()> {
     let env = TestEnvironment::new().await?;
@@ -123,16 +129,19 @@ async fn every_command_that_is_advised_for_a_cluster_gives_its_data() -> Result<
         .await?;
     stored(&headwater, &mut router).await?;
     advises(&env, &headwater, "changes shop", &[("shop.orders", 100)]).await?;
+    // Mistakes within seconds of each other are one incident, unless the search begins between them.
+    let search = drops_from_now(&headwater).await?;
     router.run("shop", doc! { "drop": "orders" }).await?;
     stored(&headwater, &mut router).await?;
-    let printed = advises(&env, &headwater, "changes shop --op drop", &[("shop.orders", 50)]).await?;
+    let printed = advises(&env, &headwater, &search, &[("shop.orders", 50)]).await?;
     ensure!(
         printed.contains("headwater query") && printed.contains("headwater diff"),
         "{printed}"
     );
+    let search = drops_from_now(&headwater).await?;
     router.run("school", doc! { "dropDatabase": 1 }).await?;
     stored(&headwater, &mut router).await?;
-    advises(&env, &headwater, "changes shop --op drop", &school).await?;
+    advises(&env, &headwater, &search, &school).await?;
     let found = headwater.json(&["changes", "shop", "--op", "drop"]).await?;
     let names: Vec<_> = found["bursts"]
         .as_array()
@@ -161,13 +170,14 @@ async fn a_database_that_a_replica_set_drops_is_one_row_and_comes_back_with_its_
     until_complete(&headwater).await?;
     school.run_command(doc! { "drop": "old" }).await?;
     add("pupils", 2).await?;
+    let since = source.mark("between the drops").await?;
     school.drop().await?;
     until_stored(&headwater, source.mark("dropped").await?).await?;
 
     advises(
         &env,
         &headwater,
-        "changes default",
+        &format!("changes default --since {since}"),
         &[("school.pupils", 2), ("school.rooms", 1)],
     )
     .await?;

@@ -1,0 +1,72 @@
+//! What a search for changes reports as a possible accident.
+
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Position;
+use crate::past::Operation;
+use crate::undo::Selection;
+
+/// Unusual changes that belong together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Incident {
+    /// Selects exactly these changes, on any daemon. Null if they cannot be told from ordinary ones.
+    pub id: Option<String>,
+    /// What happened, for people.
+    pub summary: String,
+    /// Why it stands out, for people.
+    pub reason: String,
+    /// What is left to do.
+    pub state: IncidentState,
+    /// The runs of undo or rewind that took back any of it.
+    pub undone_by: Vec<String>,
+    /// The last point in time without any of the changes.
+    pub before: Position,
+    /// The first change.
+    pub first: Position,
+    /// The first point in time with all of them.
+    pub last: Position,
+    /// The changes by collection and operation, oldest first.
+    pub parts: Vec<IncidentPart>,
+    /// The selection for an undo, with the filters of the search. Null without an id, and once it is undone.
+    pub selection: Option<Selection>,
+}
+
+/// What is left to do about an incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentState {
+    /// No run has taken it back.
+    Open,
+    /// A person has to select the changes, since they cannot be told from ordinary ones.
+    Unclear,
+    /// Runs have stopped, left conflicts, or selected only a part.
+    PartlyUndone,
+    /// A run has taken back all of it.
+    Undone,
+}
+
+/// The changes of an incident with one collection and operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct IncidentPart {
+    /// The collection, by the name that it had then.
+    pub namespace: String,
+    /// Whether a `dropDatabase` made the changes. `namespace` is then `DATABASE.*`, and `count` the number of collections.
+    pub is_database: bool,
+    /// The kind of change.
+    pub operation: Operation,
+    /// The number of changes.
+    pub count: u64,
+    /// Whether that number may include ordinary changes, which an undo leaves out.
+    pub is_estimate: bool,
+    /// The first change.
+    pub first: Position,
+    /// The last change.
+    pub last: Position,
+    /// All paths that the updates wrote, with commas between them; `*` for whole documents.
+    pub fields: Option<String>,
+    /// Each is `none`, `any`, or the id of a session.
+    pub sessions: Vec<String>,
+}
