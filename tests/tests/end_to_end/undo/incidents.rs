@@ -86,9 +86,10 @@ impl Trial<'_> {
             Client::with_uri_str(&self.site.uri).await?,
         );
         let script = client.database("shop").collection::<Document>("members");
+        let mut session = client.start_session().await?;
         for id in 0..MEMBERS - 3 {
             let (query, update) = (doc! { "_id": id }, doc! { "$set": { "tier": "none" } });
-            script.update_one(query, update).await?;
+            script.update_one(query, update).session(&mut session).await?;
             if id % 60 == 30 {
                 let customer = MEMBERS - 1 - id / 60;
                 members

@@ -320,8 +320,8 @@ impl<'a> Background<'a> {
 
 /// Whether a few changes are those of one more session of a script.
 fn is_remainder(few: &Suspect<'_>, many: &Suspect<'_>) -> bool {
-    let is_worker = few.is_of_pool && many.is_of_pool && few.kind == many.kind;
-    few.role == Role::Minor && is_worker && few.total.gap(&many.total) <= PAUSE_SECONDS
+    let is_worker = matches!((few.writer, many.writer), (Writer::One(_), Writer::One(_))) && few.kind == many.kind;
+    few.role == Role::Minor && is_worker && few.total.overlaps(&many.total)
 }
 
 fn is_same(one: &Suspect<'_>, other: &Suspect<'_>) -> bool {

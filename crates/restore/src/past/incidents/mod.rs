@@ -128,9 +128,10 @@ impl Background<'_> {
         let gravest = group.members.iter().max_by_key(|one| (one.role, self.weight(one)));
         let mut reason = gravest.map(|one| self.reason(one, group)).unwrap_or_default();
         if is_background {
-            reason += " They went on to the end of the search, so they may be an application's.";
+            reason += " The changes went on to the end of the search, so they may be an application's.";
         } else if is_running && total.seconds > PAUSE_SECONDS {
-            reason += " They went on to the end of the search; if their cause still runs, stop it and search again.";
+            reason +=
+                " The changes went on to the end of the search; if their cause still runs, stop it and search again.";
         }
         let ends = group.members.iter().flat_map(|one| {
             let of_rename = self.activity.actions.ends_of_renames.get(&one.total.last);
@@ -226,7 +227,7 @@ impl Background<'_> {
         );
         let documents = self.activity.documents(&one.kind.namespace, total.first);
         let size = match documents {
-            0 => String::new(),
+            0 | 1 => String::new(),
             _ => format!(" Before, {} had about {documents} documents.", one.kind.namespace),
         };
         match one.role {

@@ -179,12 +179,15 @@ impl<'a> Background<'a> {
             customers.first().map_or(0, |(_, one)| one.total.count),
         );
         let count: u64 = all.iter().map(|(_, one)| one.total.count).sum();
+        let value = Span::sum(all.iter().map(|(_, one)| &one.total));
+        let differ_in_value = value.lead == count && customers.iter().all(|(_, one)| one.total.value != value.value);
         let is_clear = number <= SESSIONS_NAMED
-            && smallest >= 10 * next
+            && (smallest >= 10 * next || differ_in_value)
             && count as f64 >= 0.8 * (whole.total.count as f64 - whole.usual)
             && !all.iter().any(|(session, _)| self.is_pooled(*session, &whole.total));
         let scripts = all.into_iter().map(|(_, one)| Suspect {
-            is_of_pool: number > 1,
+            // Some drivers alternate between sessions within one loop.
+            is_of_pool: number > 1 && (kind.operation == Operation::Insert || !whole.total.is_sweep()),
             ..one
         });
         is_clear.then(|| scripts.collect())

@@ -241,6 +241,19 @@ fn the_plan_names_an_incident_that_went_on_or_began_before_the_search() {
     }
 }
 
+#[test]
+fn a_loop_in_two_sessions_is_found_at_once_and_without_the_customers() {
+    let (history, end) = with_accident(2, MINUTE, |w| {
+        w.meanwhile(3000, |w| w.by([1], 2000).set("shop.users", 500..503, "tier"));
+        w.by([77, 77, 77, 78], 50)
+            .set("shop.users", 0..200, "tier")
+            .wait(-11_000)
+    });
+    let selection = search(&history, [0, end], &Runs::default())[0].selection.clone();
+    let outcome = block_on(undo(&history, selection.unwrap()));
+    assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
 /// Two hours of traffic and the jobs of those hours on the day before. The jobs depend on the number.
 fn without_accident(number: i64) -> History {
     let mut world = World::new(number as u64);
