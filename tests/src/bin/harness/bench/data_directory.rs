@@ -17,7 +17,7 @@ use super::{CACHE_MIB, until_stored};
 /// The short ways are measured so often; mongorestore takes long enough to even out by itself.
 const ROUNDS: usize = 3;
 const CHAT: &str = "chat";
-/// At scale 1. A server needs about two minutes for the text index of so many.
+/// At scale 1. A server needs about a minute for the indexes of so many.
 const MESSAGES: f64 = 1_000_000.0;
 
 /// Every target is a standalone server, which spares mongorestore the oplog.
