@@ -114,6 +114,9 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
         }
     }
     all.extend(changing(config, shards, at));
+    // Every restore of the simulation asks for the settings, which a cluster has on its config servers.
+    let of_config = wanted(&set::lock(config), Instant::Cluster(at));
+    all.extend(of_config.into_iter().filter(|(name, _)| name.db == "config"));
     let differs = |what: String| RestoreMismatch { at, what };
     compare_all(archive, &all).map_err(differs)
 }
