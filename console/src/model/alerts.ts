@@ -3,6 +3,7 @@ import type { AlertView } from "../../generated/api";
 const ABOUT_CLUSTER = [
   "node_down",
   "space_low",
+  "actor_failing",
   "lock_expiring",
   "copy_behind",
   "copy_ended",

@@ -82,7 +82,8 @@ fn severity(kind: &str) -> &'static str {
         "damage" | "history_differs" | "loss" => "critical",
         // Backups can be restored, but more slowly or with less certainty than they should.
         "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
-        | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "copy_ended" | "channel_failing" => "warning",
+        | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "copy_ended" | "channel_failing"
+        | "actor_failing" => "warning",
         TEST => "info",
         // What is written now is not backed up, or soon will not be.
         _ => "error",
@@ -202,6 +203,7 @@ mod tests {
             ("copy_ended", "warning"),
             ("channel_failing", "warning"),
             ("space_low", "warning"),
+            ("actor_failing", "warning"),
             ("unknown_option", "warning"),
         ];
         assert_eq!(all.as_slice(), expected);
