@@ -151,7 +151,16 @@ pub(super) fn episodes(series: &[Span]) -> Vec<Episode> {
         } else {
             PAUSE_SECONDS
         };
-        if high.is_empty() {
+        // A busy server runs one statement at very different rates. It still writes one value, in order, and faster than clients.
+        let (whole, slow) = (
+            Span::sum(chain),
+            Span::sum(chain.iter().filter(|span| rate(span) < peak)),
+        );
+        let is_statement = whole.value != 0
+            && whole.lead == whole.count
+            && whole.is_sweep()
+            && slow.count >= BULK_RATE * u64::from(slow.seconds);
+        if high.is_empty() || is_statement {
             found.push(episode(vec![all], false));
         } else if quiet.len() <= most as usize {
             // Single writes of other values, apart from the bulk, are somebody else's.
@@ -193,4 +202,34 @@ pub(super) fn usual_count(series: &[Span], unusual: &Span, seconds: u32) -> f64 
     }
     let within = if usual.overlaps(unusual) { unusual.duration() } else { 0 };
     usual.count as f64 * f64::from(seconds) / f64::from(usual.duration().saturating_sub(within).max(usual.seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The counts of the episodes in consecutive seconds of updates, each with its count and value, in the order of `_id`.
+    fn episode_counts(seconds: &[(u64, u32)]) -> Vec<u64> {
+        let span = |(&(count, value), second): (&(u64, u32), u32)| Span {
+            count,
+            first: Ts::new(second, 1),
+            last: Ts::new(second, count as u32),
+            seconds: 1,
+            busiest: count,
+            ascents: count,
+            value,
+            lead: count,
+            ..Span::default()
+        };
+        let series = Vec::from_iter(seconds.iter().zip(100..).map(span));
+        episodes(&series).iter().map(|episode| episode.total.count).collect()
+    }
+
+    #[test]
+    fn a_statement_that_a_busy_server_slows_down_is_no_traffic_with_a_peak() {
+        let around = |slow| [&[slow; 6][..], &[(6000, 7); 2], &[slow; 6]].concat();
+        assert_eq!(episode_counts(&around((500, 7))), [18_000]);
+        assert_eq!(episode_counts(&around((500, 8))), [12_000], "other values");
+        assert_eq!(episode_counts(&around((20, 7))), [12_000], "one by one");
+    }
 }
