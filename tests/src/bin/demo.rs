@@ -151,6 +151,8 @@ async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, 
         Ok(viewed)
     };
     let operator = async {
+        // Mass changes within five seconds are one incident, and the earlier ones were intended.
+        tokio::time::sleep(Duration::from_secs(7)).await;
         announce(
             "While customers view orders, an operator runs db.orders.updateMany({n: {$lt: 20000}}, {$set: {price: 0}}).",
         );
