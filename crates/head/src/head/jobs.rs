@@ -50,7 +50,7 @@ impl Head {
 
     /// Compactions that may pay off now: one per collection with new layers. Each surveys its cost before it starts.
     pub fn plan_compaction(&self) -> Vec<CompactionJob> {
-        self.collections.values().filter_map(CompactionJob::by_cost).collect()
+        self.plan_compaction_beside(std::iter::empty())
     }
 
     /// Compactions that can run beside these. Only one batch at a time may be full, so that the others stay short.
