@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Blocks that are kept, so that lookups of nearby keys do not count them again: the paths through eight layers of four
-/// levels.
+/// levels. In a higher stack, such lookups may count some blocks again.
 const RECENT_BLOCKS: usize = 32;
 
 /// A count of bytes with a limit.
