@@ -55,7 +55,7 @@ impl Activity<'_> {
             .iter()
             .filter(|(kind, _)| kind.operation.is_of_document() && !holds_accounts_or_views(&kind.namespace));
         let episodes: Vec<_> = of_documents
-            .map(|(kind, all)| (kind, series::episodes(&all.seconds)))
+            .map(|(kind, all)| (kind, series::episodes(kind, &all.seconds, [self.begin, self.end])))
             .collect();
         let background = Background::new(self, &episodes);
         let groups = background.groups(background.suspects(&episodes));

@@ -4,7 +4,7 @@ use headwater_model::{Namespace, Ts};
 use headwater_protocol::past::Operation;
 
 use super::activity::Activity;
-use super::series::{Episode, Span, chains};
+use super::series::{Episode, LONG_SECONDS, Span, chains};
 use super::{DAY_SECONDS, LATE_SECONDS};
 use crate::past::bursts::PAUSE_SECONDS;
 use crate::past::selector::Kind;
@@ -15,8 +15,6 @@ pub(super) const JOB_FACTOR: u64 = 5;
 const SCHEDULE_SECONDS: u32 = 900;
 /// …give or take this much. Two accidents are so far apart once in twenty times.
 const SCHEDULE_SLACK_SECONDS: u32 = 20;
-/// Batches and statements take less than this, and jobs that repeat take longer to show it.
-const LONG_SECONDS: u32 = 600;
 /// Traffic has changes in at least so many seconds.
 const TRAFFIC_SECONDS: u32 = 3;
 

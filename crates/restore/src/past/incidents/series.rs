@@ -3,8 +3,11 @@
 use std::ops::Range;
 
 use headwater_model::Ts;
+use headwater_protocol::past::Operation;
 
+use super::MASS;
 use crate::past::bursts::PAUSE_SECONDS;
+use crate::past::selector::Kind;
 
 /// Changes further apart belong to different episodes. Scripts rest for seconds between batches, and jobs run at most every minute.
 pub(super) const REST_SECONDS: u32 = 30;
@@ -12,6 +15,8 @@ pub(super) const REST_SECONDS: u32 = 30;
 const PEAK_FACTOR: u64 = 10;
 /// Changes in each second from which on they come from one statement or bulk write. A client that waits for each reply is slower.
 const BULK_RATE: u64 = 200;
+/// Batches and statements take less than this, and jobs that repeat take longer to show it.
+pub(super) const LONG_SECONDS: u32 = 600;
 
 /// Some changes of one kind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -94,6 +99,22 @@ impl Span {
         10 * self.ascents >= 9 * self.count
     }
 
+    /// Whether more changes follow the order of `_id` than chance explains: by 3.5 standard deviations, which needs five changes.
+    fn is_ordered(&self) -> bool {
+        let excess = self.ascents as f64 - self.count as f64 / 2.0;
+        4 * self.ascents >= 3 * self.count && excess >= (self.count as f64 + 1.0).sqrt()
+    }
+
+    /// Whether these changes can be more of a statement, judging by their values.
+    fn fits(&self, statement: &Span) -> bool {
+        2 * statement.lead <= statement.count || self.value == statement.value
+    }
+
+    /// Changes in each second that has any.
+    fn rate(&self) -> u64 {
+        self.count / u64::from(self.seconds)
+    }
+
     /// Whether the changes came one by one, as from an application or a loop. Statements have no session, and take a few seconds
     /// or have a very busy one.
     pub fn is_paced(&self, has_session: bool) -> bool {
@@ -117,23 +138,47 @@ pub(super) fn chains(series: &[Span]) -> impl Iterator<Item = &[Span]> {
     series.chunk_by(|a, b| a.gap(b) <= REST_SECONDS)
 }
 
-/// The episodes of a series that has one span for each second: its peaks, and whatever has a rest before and after it.
-pub(super) fn episodes(series: &[Span]) -> Vec<Episode> {
-    let rate = |span: &Span| span.count / u64::from(span.seconds);
-    let mut rates: Vec<u64> = series.iter().map(rate).collect();
+/// The seconds at which a busy server ran a statement slowly: they adjoin a peak, and go on in the order of `_id`. A worker that
+/// always writes in that order is no statement.
+fn slow_seconds(series: &[Span], peak: u64, begin: Ts) -> Vec<usize> {
+    let is_high = |n: &usize| series[*n].rate() >= peak;
+    let marked = Vec::from_iter((0..series.len()).filter(|n| is_high(n) || series[*n].is_ordered()));
+    let runs = marked.chunk_by(|a, b| series[*a].gap(&series[*b]) <= PAUSE_SECONDS);
+    let (runs, of_workers): (Vec<_>, Vec<_>) = runs.partition(|run| run.iter().any(is_high));
+    let of_workers: usize = of_workers.iter().map(|run| run.len()).sum();
+    let mut found = Vec::new();
+    for run in runs {
+        let (high, slow): (Vec<usize>, Vec<usize>) = run.iter().partition(|n| is_high(n));
+        let bulk = Span::sum(high.iter().map(|n| &series[*n]));
+        let has_begun = series[run[0]].first.seconds() > begin.seconds() + 1;
+        if has_begun && bulk.is_ordered() && slow.len() > of_workers && slow.len() <= LONG_SECONDS as usize {
+            found.extend(slow.into_iter().filter(|n| series[*n].fits(&bulk)));
+        }
+    }
+    found
+}
+
+/// The episodes of a series that has one span for each second: its peaks, and whatever has a rest before and after it. The
+/// history lies between `begin` and `end`.
+pub(super) fn episodes(kind: &Kind, series: &[Span], [begin, end]: [Ts; 2]) -> Vec<Episode> {
+    let mut rates: Vec<u64> = series.iter().map(Span::rate).collect();
     rates.sort_unstable();
     // The median could be the accident's own rate.
     let peak = rates.get(rates.len() / 4).map_or(0, |usual| usual * PEAK_FACTOR);
+    // Applications insert in the order of `_id` too.
+    let can_be_statement = kind.operation != Operation::Insert;
+    let slow = if can_be_statement { slow_seconds(series, peak, begin) } else { Vec::new() };
     let episode = |parts: Vec<Range<usize>>, is_peak| Episode {
         total: Span::sum(parts.iter().flat_map(|part| &series[part.clone()])),
         parts,
         is_peak,
     };
-    let (mut found, mut end) = (Vec::new(), 0);
+    let (mut found, mut next) = (Vec::new(), 0);
     for chain in chains(series) {
-        let all = end..end + chain.len();
-        end = all.end;
-        let high: Vec<usize> = all.clone().filter(|n| rate(&series[*n]) >= peak).collect();
+        let all = next..next + chain.len();
+        next = all.end;
+        let is_high = |n: &usize| series[*n].rate() >= peak || slow.binary_search(n).is_ok();
+        let high: Vec<usize> = all.clone().filter(is_high).collect();
         let is_near = |n: usize, seconds: u32| {
             let next = high.partition_point(|other| *other < n);
             let mut near = high[next.saturating_sub(1)..].iter().take(2);
@@ -151,20 +196,20 @@ pub(super) fn episodes(series: &[Span]) -> Vec<Episode> {
         } else {
             PAUSE_SECONDS
         };
-        // A busy server runs one statement at very different rates. It still writes one value, in order, and faster than clients.
-        let (whole, slow) = (
-            Span::sum(chain),
-            Span::sum(chain.iter().filter(|span| rate(span) < peak)),
-        );
-        let is_statement = whole.value != 0
-            && whole.lead == whole.count
-            && whole.is_sweep()
-            && slow.count >= BULK_RATE * u64::from(slow.seconds);
-        if high.is_empty() || is_statement {
+        // A statement that follows an index has no order. It is still fast, and has an end; traffic is also there at other times.
+        let (whole, bulk) = (Span::sum(chain), Span::sum(high.iter().map(|n| &series[*n])));
+        let is_statement = can_be_statement
+            && !kind.has_session
+            && quiet.get(quiet.len() / 2).is_some_and(|count| *count >= MASS)
+            && Span::sum(chain.iter().filter(|span| span.rate() < peak)).fits(&bulk)
+            && whole.first.seconds() > begin.seconds() + 1
+            && whole.last.seconds() + whole.patience() < end.seconds()
+            && whole.duration() <= LONG_SECONDS
+            && rates.len() - rates.partition_point(|rate| *rate < MASS) < 2 * chain.len();
+        if high.is_empty() {
             found.push(episode(vec![all], false));
-        } else if quiet.len() <= most as usize {
+        } else if is_statement || quiet.len() <= most as usize {
             // Single writes of other values, apart from the bulk, are somebody else's.
-            let bulk = Span::sum(high.iter().map(|n| &series[*n]));
             let is_alike = |span: &Span| span.value == bulk.value && bulk.value != 0 && 2 * bulk.lead > bulk.count;
             let own = all.filter(|n| {
                 is_near(*n, if series[*n].is_sweep() { PAUSE_SECONDS } else { 1 })
@@ -208,28 +253,43 @@ pub(super) fn usual_count(series: &[Span], unusual: &Span, seconds: u32) -> f64 
 mod tests {
     use super::*;
 
-    /// The counts of the episodes in consecutive seconds of updates, each with its count and value, in the order of `_id`.
-    fn episode_counts(seconds: &[(u64, u32)]) -> Vec<u64> {
+    /// The counts of the episodes in consecutive seconds of updates from second 100 on, each with its count and value.
+    fn episode_counts(seconds: &[(u64, u32)], is_ordered: bool, history: [u32; 2]) -> Vec<u64> {
         let span = |(&(count, value), second): (&(u64, u32), u32)| Span {
             count,
             first: Ts::new(second, 1),
             last: Ts::new(second, count as u32),
             seconds: 1,
             busiest: count,
-            ascents: count,
+            ascents: if is_ordered { count } else { count / 2 },
             value,
             lead: count,
             ..Span::default()
         };
+        let kind = Kind {
+            namespace: headwater_model::Namespace::new("shop", "users"),
+            operation: Operation::Update,
+            has_session: false,
+            fields: "tier".to_owned(),
+        };
         let series = Vec::from_iter(seconds.iter().zip(100..).map(span));
-        episodes(&series).iter().map(|episode| episode.total.count).collect()
+        let found = episodes(&kind, &series, history.map(|second| Ts::new(second, 0)));
+        found.iter().map(|episode| episode.total.count).collect()
     }
 
     #[test]
     fn a_statement_that_a_busy_server_slows_down_is_no_traffic_with_a_peak() {
-        let around = |slow| [&[slow; 6][..], &[(6000, 7); 2], &[slow; 6]].concat();
-        assert_eq!(episode_counts(&around((500, 7))), [18_000]);
-        assert_eq!(episode_counts(&around((500, 8))), [12_000], "other values");
-        assert_eq!(episode_counts(&around((20, 7))), [12_000], "one by one");
+        let (ended, running, always) = ([0, 200], [0, 114], [100, 114]);
+        for (slow, is_ordered, history, count, case) in [
+            ((500, 7), true, running, 18_000, "in order"),
+            ((20, 7), true, running, 12_240, "in order, and very slow"),
+            ((500, 7), false, ended, 18_000, "by an index"),
+            ((500, 8), true, ended, 12_000, "other values"),
+            ((20, 7), true, always, 12_000, "a worker"),
+            ((500, 7), false, running, 12_000, "new traffic"),
+        ] {
+            let seconds = [&[slow; 6][..], &[(6000, 7); 2], &[slow; 6]].concat();
+            assert_eq!(episode_counts(&seconds, is_ordered, history), [count], "{case}");
+        }
     }
 }

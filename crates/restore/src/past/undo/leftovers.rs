@@ -19,6 +19,9 @@ pub const NEARBY_SECONDS: u32 = 60;
 const WARNINGS: usize = 3;
 /// The changes up to this long after a selection show what incident it is part of.
 const HISTORY_SECONDS: u32 = 600;
+/// The slow part of a statement would show within this time of its peak. The first and the last seconds of the replay show the
+/// traffic, so this leaves three quarters of a minute between them.
+const FLANK_SECONDS: u32 = 15;
 
 /// What a plan says beside its counts.
 #[derive(Default)]
@@ -53,8 +56,10 @@ pub(super) struct Leftovers<'a> {
     /// The changes of the incident that other options leave out.
     omitted: u64,
     repeated: BTreeMap<(Time, Kind), u64>,
-    /// For each rule of the incident, the ordinary changes before it that fit.
-    ordinary: BTreeMap<usize, u64>,
+    /// The changes outside the incident that fit a rule which applications follow too, by rule and second.
+    ordinary: BTreeMap<(usize, u32), u64>,
+    /// The last second of the replay that is counted.
+    end: u32,
 }
 
 fn count<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
@@ -79,6 +84,7 @@ impl<'a> Leftovers<'a> {
             omitted: 0,
             repeated: BTreeMap::new(),
             ordinary: BTreeMap::new(),
+            end: end.seconds().min(until.seconds().saturating_add(NEARBY_SECONDS)),
         }
     }
 
@@ -118,8 +124,8 @@ impl<'a> Leftovers<'a> {
             return;
         }
         match (id.rules[number].is_mixed, time) {
-            (true, Time::Before) => count(&mut self.ordinary, number),
-            (true, _) => {}
+            (true, Time::Later) => {}
+            (true, _) => *self.ordinary.entry((number, event.at.seconds())).or_default() += 1,
             // These are the documents that the incident damaged.
             (false, Time::Before) if event.operation == Operation::Insert => {}
             (false, _) => count(&mut self.repeated, (time, kind)),
@@ -188,18 +194,40 @@ impl<'a> Leftovers<'a> {
                 "such changes were made again later, and are not selected: {after}"
             ));
         }
-        let observed = id.since.seconds().saturating_sub(self.begin.seconds()).max(1);
-        for rule in id.rules.iter().filter(|rule| rule.is_mixed) {
+        let (first, last) = (id.since.seconds(), id.until.seconds());
+        let (observed, mut excess) = (first.saturating_sub(self.begin.seconds()).max(1), 0);
+        for (number, rule) in id.rules.iter().enumerate().filter(|(_, rule)| rule.is_mixed) {
             // A change was counted for the first of the rules that differ only in their time.
-            let first = id.rules.iter().position(|other| other.has_pattern_of(rule));
-            let ordinary = first
-                .and_then(|number| self.ordinary.get(&number))
-                .copied()
-                .unwrap_or_default();
+            let counted = id.rules.iter().position(|other| other.has_pattern_of(rule)).unwrap_or(number);
             let [since, until] = id.bounds(rule);
             let seconds = u64::from(until.seconds().saturating_sub(since.seconds()) + 1);
-            findings.uncertain += (ordinary * seconds).div_ceil(observed.into());
+            findings.uncertain += (self.ordinary_in(counted, 0, first) * seconds).div_ceil(observed.into());
+            excess += if counted == number { self.excess(number, [first, last]) } else { 0 };
         }
+        if excess > 0 {
+            findings.left.push(format!(
+                "about {excess} more such changes than usual came just before and after the incident, and may be part of it; \
+                 `headwater changes --all` lists them"
+            ));
+        }
+    }
+
+    /// The changes outside the incident that fit a rule, between two seconds and in both.
+    fn ordinary_in(&self, rule: usize, first: u32, last: u32) -> u64 {
+        let counts = self.ordinary.range((rule, first)..(rule, last.saturating_add(1).max(first)));
+        counts.map(|(_, count)| count).sum()
+    }
+
+    /// How many more changes of a rule adjoin the incident than the traffic explains; 0 within its fluctuation.
+    fn excess(&self, rule: usize, [first, last]: [u32; 2]) -> u64 {
+        let rate = |from: u32, to: u32| self.ordinary_in(rule, from, to) as f64 / f64::from(to.saturating_sub(from) + 1);
+        let (begin, after) = (self.begin.seconds(), self.end.saturating_sub(last));
+        let early = rate(begin, begin + (first.saturating_sub(begin) / 4).min(FLANK_SECONDS));
+        let late = rate(self.end - (after / 4).min(FLANK_SECONDS), self.end);
+        let (from, to) = (first.saturating_sub(FLANK_SECONDS).max(begin), last + after.min(FLANK_SECONDS));
+        let usual = early.max(late) * f64::from(first.saturating_sub(from) + to - last);
+        let excess = self.ordinary_in(rule, from, to) as f64 - usual;
+        if excess > MASS as f64 + 4.0 * usual.sqrt() + usual / 2.0 { excess as u64 } else { 0 }
     }
 
     /// Warnings of changes that one statement can have made together with selected ones.

@@ -43,7 +43,18 @@ fn upserts(world: &mut World) -> &mut World {
     repeat(world, 150, |w, n| w.add(LEADS, 1).replace(LEADS, [2 * n, 2 * n + 1]))
 }
 
-pub const ACCIDENTS: [Accident; 54] = {
+/// One statement on a busy server: its first and last eight seconds have a write every `pace` milliseconds.
+fn uneven(world: &mut World, pace: i64, step: i32, write: fn(&mut World, Vec<i32>) -> &mut World) -> &mut World {
+    let (ids, slow) = (Vec::from_iter(ALL.map(|n| n * step % SIZE)), 8000 / pace as usize);
+    let (begin, rest) = ids.split_at(slow);
+    let (peak, end) = rest.split_at(rest.len() - slow);
+    for (pace, ids) in [(pace, begin), (0, peak), (pace, end)] {
+        write(world.by([], pace), ids.to_vec());
+    }
+    world
+}
+
+pub const ACCIDENTS: [Accident; 60] = {
     use Best::{Blurred, Exact, Manual};
     [
         ("deleteMany({})", Exact, |w| w.delete(USERS, ALL)),
@@ -236,6 +247,24 @@ pub const ACCIDENTS: [Accident; 54] = {
         }),
         ("a deletion whose end stalls", Exact, |w| {
             w.delete(LEADS, 0..190).wait(3500).delete(LEADS, 190..192)
+        }),
+        ("$inc at an uneven speed", Exact, |w| {
+            uneven(w, 140, 1, |w, ids| w.update(PRODUCTS, ids, increment))
+        }),
+        ("a deletion at an uneven speed", Exact, |w| {
+            uneven(w, 80, 1, |w, ids| w.delete(LEADS, ids))
+        }),
+        ("a deletion by an index, at an uneven speed", Exact, |w| {
+            uneven(w, 80, 277, |w, ids| w.delete(LEADS, ids))
+        }),
+        ("a deletion by an index that nearly stalls", Exact, |w| {
+            uneven(w, 250, 277, |w, ids| w.delete(LEADS, ids))
+        }),
+        ("an uneven $mul on a field that has no sessions", Blurred, |w| {
+            uneven(w, 120, 1, |w, ids| w.scramble(USERS, ids, "seen"))
+        }),
+        ("the same by an index", Blurred, |w| {
+            uneven(w, 120, 277, |w, ids| w.scramble(USERS, ids, "seen"))
         }),
         ("300 collections", Exact, |w| {
             repeat(w, 300, |w, n| w.define(&format!("tenant{n}.data"), Drop).wait(20))

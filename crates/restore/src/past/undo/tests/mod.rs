@@ -21,7 +21,7 @@ use super::document::Course;
 use super::leftovers::Findings;
 use super::plan::follow;
 use super::{Intent, NEARBY_SECONDS, Survey};
-use crate::past::incidents::Activity;
+use crate::past::incidents::{Activity, MASS};
 use crate::past::journal::{Followed, Journal};
 use crate::past::runs::{Run, Runs};
 use accidents::{ACCIDENTS, Best};
@@ -212,6 +212,11 @@ fn score(histories: &[i64]) {
                 is_zero && damaged > if is_excused { lost } else { 0 },
                 "damage is left with exit code 0",
             ),
+            (
+                findings.left.is_empty() && damaged >= lost + MASS as usize,
+                "the plan does not say what is left",
+            ),
+            (damaged == 0 && !findings.left.is_empty(), "the plan names damage that does not exist"),
             (
                 !again.iter().any(|one| one.state == IncidentState::Undone),
                 "it is not marked as undone",
