@@ -17,15 +17,14 @@ use headwater_head::{CompactionJob, Count, Head, HeadError, HeadFault, Image, Ke
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::{entry, touched};
-use headwater_protocol::slices::documents;
+use headwater_oplog::touched;
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
 use crate::definitions;
 use crate::naming::Namespaces;
-use crate::source::{InMemoryCollections, PointInTimeCollection, Rows, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Rows, Source, SourceFault};
 use rows::{CappedRows, KeyedRows, backup};
 
 pub use detached::{Detached, Recorder};
@@ -181,6 +180,8 @@ pub enum Extent {
     /// The documents with these keys in every collection, and those that define something. The replay leaves out the slices
     /// that [`select`] found for these keys. A capped collection may still have a document that its server had removed.
     Keys(BTreeSet<DocumentKey>, Skips),
+    /// Like `Keys` without any: only names and definitions are right, and most slices stay unread.
+    Definitions,
 }
 
 impl Extent {
@@ -245,7 +246,7 @@ pub async fn materialize(
     let source_version = image.source_version.clone();
     let at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
-    let is_counted = !matches!(extent, Extent::Named(..) | Extent::Keys(..));
+    let is_counted = matches!(extent, Extent::Everything | Extent::Only(_));
     let mut skips = Skips::default();
     let mut head = match extent {
         Extent::Everything => Head::open(blocks.clone(), image).await?,
@@ -253,6 +254,14 @@ pub async fn materialize(
             skips = unneeded;
             let mut head = Head::open(blocks.clone(), image).await?;
             head.follow_only(keys);
+            head
+        }
+        Extent::Definitions => {
+            if let Some(oplog) = oplog.filter(|_| at.ts < until) {
+                skips = select(oplog, at, until, &BTreeSet::new()).await?.skips;
+            }
+            let mut head = Head::open(blocks.clone(), image).await?;
+            head.follow_only(BTreeSet::new());
             head
         }
         Extent::Only(wanted) => {
@@ -304,54 +313,43 @@ pub async fn materialize(
     })
 }
 
-async fn apply(head: &mut Head, mut reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
-    while let Some(slice) = reader.next().await? {
-        for raw in documents(&slice.payload) {
-            let unreadable = |detail: String| MaterializeFault::Entry {
-                after: head.applied(),
-                detail,
-            };
-            let raw = raw.map_err(|e| unreadable(e.to_string()))?;
-            if slice.header.last.ts > until && entry::position(raw).map_err(|e| unreadable(e.to_string()))?.ts > until {
-                return Ok(());
-            }
-            head.apply(slice.payload.slice_ref(raw))?;
+async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
+    let mut entries = reader.entries(head.applied().ts, until);
+    while let Some(slice) = entries.next().await? {
+        for entry in slice {
+            head.apply(entry)?;
         }
         limit_memtable(head).await?;
-        if slice.header.last.ts >= until {
-            return Ok(());
+    }
+    match entries.early_end() {
+        Some(tip) => Err(MaterializeFault::OplogEnds { tip, until }),
+        None => Ok(()),
+    }
+}
+
+/// Reads on after `until`, until every transaction that was prepared by then is decided, or the stored oplog ends.
+pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
+    let after = reader.position();
+    let mut entries = reader.entries(until, Ts::MAX);
+    while outlook.undecided() > 0
+        && let Some(slice) = entries.next().await?
+    {
+        for entry in slice {
+            let detail = outlook.observe(&entry).map_err(|e| e.to_string());
+            detail.map_err(|detail| MaterializeFault::Entry { after, detail })?;
         }
     }
-    Err(MaterializeFault::OplogEnds {
-        tip: reader.position().ts,
-        until,
-    })
+    Ok(())
 }
 
 /// Applies the transactions that were prepared at or before `until` and have a commit timestamp up to there, wherever their
 /// commit entries are in the oplog. Returns those whose outcome is not in the stored oplog; they count as not committed.
 async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeFault> {
     let mut outlook = head.outlook(until);
-    let mut reader = oplog.read(head.applied());
-    while outlook.undecided() > 0 {
-        let slice = match reader.next().await {
-            Ok(Some(slice)) => slice,
-            // A damaged or removed slice says as little about the outcome as a missing one.
-            Ok(None) | Err(StoreError::Damaged { .. } | StoreError::Refused { .. }) => break,
-            Err(e) => return Err(e.into()),
-        };
-        for raw in documents(&slice.payload) {
-            let unreadable = |detail: String| MaterializeFault::Entry {
-                after: head.applied(),
-                detail,
-            };
-            let raw = raw.map_err(|e| unreadable(e.to_string()))?;
-            let at = entry::position(raw).map_err(|e| unreadable(e.to_string()))?;
-            if at.ts > until {
-                let seen = outlook.observe(&slice.payload.slice_ref(raw));
-                seen.map_err(|e| unreadable(e.to_string()))?;
-            }
-        }
+    match look_ahead(&mut outlook, oplog.read(head.applied()), until).await {
+        // A damaged or removed slice says as little about the outcome as a missing one.
+        Err(MaterializeFault::Oplog(StoreError::Damaged { .. } | StoreError::Refused { .. })) => {}
+        outcome => outcome?,
     }
     let undecided = Undecided::of(&outlook);
     head.commit_early(&outlook.into_commits())?;
@@ -442,50 +440,6 @@ impl PointInTimeData {
     /// `buildInfo.version` of the source.
     pub fn source_version(&self) -> &str {
         &self.source_version
-    }
-
-    /// Copies all definitions, and the documents that define something, into memory, so that they can be used without the stores.
-    /// `None` if these documents have more than `most` bytes.
-    pub async fn definitions(&self, most: u64) -> Result<Option<InMemoryCollections>, SourceFault> {
-        let has_documents = |collection: &&PointInTimeCollection| {
-            let known = self.head.collection(collection.uuid);
-            known.is_some_and(headwater_head::Collection::has_documents) && !collection.is_partial
-        };
-        let bytes: u64 = self
-            .collections
-            .iter()
-            .filter(has_documents)
-            .map(|collection| collection.bytes)
-            .sum();
-        if bytes > most {
-            return Ok(None);
-        }
-        let mut held = InMemoryCollections::default();
-        held.filter = self.filter();
-        for collection in &self.collections {
-            if !has_documents(&collection) {
-                held = held.with_definition(collection.clone());
-                continue;
-            }
-            let mut rows = self.rows(collection.uuid, None).await?;
-            let mut documents = Vec::new();
-            loop {
-                let batch = match rows.next_batch().await {
-                    Err(lost @ SourceFault::Lost { .. }) => {
-                        held = held.with_loss(collection.uuid, lost);
-                        continue;
-                    }
-                    batch => batch?,
-                };
-                if batch.is_empty() {
-                    break;
-                }
-                // Copy the document: a slice would keep its whole block in memory.
-                documents.extend(batch.into_iter().map(|row| Bytes::copy_from_slice(&row.doc)));
-            }
-            held = held.with(collection.clone(), documents);
-        }
-        Ok(Some(held))
     }
 
     /// The collections with these names whose documents were not built.

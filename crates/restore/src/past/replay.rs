@@ -15,7 +15,7 @@ use headwater_oplog::raw;
 use headwater_oplog::record::{CappedOrder, Record};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::Operation;
-use headwater_store::oplog_store::OplogReader;
+use headwater_store::oplog_store::{Entries, OplogReader, SliceEntries};
 
 use super::Lines;
 use super::dropped_databases::{DroppedDatabase, DroppedDatabases};
@@ -187,10 +187,10 @@ pub struct Replay<'a> {
     meter: &'a Meter,
     head: Head,
     interpreter: Interpreter,
-    reader: OplogReader,
+    entries: Entries,
     until: Ts,
     /// The entries of the current slice that are not read yet.
-    unread: Bytes,
+    unread: SliceEntries,
     /// The current entry.
     position: Optime,
     /// The instant that shows the current entry.
@@ -225,9 +225,9 @@ impl<'a> Replay<'a> {
             interest,
             meter,
             interpreter: head.interpreter(),
-            reader,
+            entries: reader.entries(head.applied().ts, until),
             until,
-            unread: Bytes::new(),
+            unread: SliceEntries::default(),
             position: head.applied(),
             visible_at: Ts::ZERO,
             origin: None,
@@ -269,12 +269,10 @@ impl<'a> Replay<'a> {
                     return Ok(Some(event));
                 }
             }
-            if self.position.ts >= self.until {
-                return Ok(None);
-            }
-            match self.unread.is_empty() {
-                true => self.read_slice().await?,
-                false => self.read_entry()?,
+            match self.unread.next() {
+                Some(entry) => self.read_entry(&entry)?,
+                None if self.read_slice().await? => {}
+                None => return Ok(None),
             }
         }
     }
@@ -315,31 +313,21 @@ impl<'a> Replay<'a> {
         self.head.get(uuid, key).await.map_err(unreadable)
     }
 
-    async fn read_slice(&mut self) -> Result<(), Refusal> {
+    /// Returns whether there is another slice.
+    async fn read_slice(&mut self) -> Result<bool, Refusal> {
         limit_memtable(&mut self.head).await.map_err(unreadable)?;
-        let Some(slice) = self.reader.next().await? else {
-            let (tip, until) = (self.position.ts, self.until);
-            return Err(Refusal::internal(format!(
-                "the stored oplog ends at {tip}, before {until}"
-            )));
+        let Some(slice) = self.entries.next().await? else {
+            let ended = |tip| Refusal::internal(format!("the stored oplog ends at {tip}, before {}", self.until));
+            return self.entries.early_end().map(ended).map_or(Ok(false), Err);
         };
-        self.meter.add(slice.payload.len() as u64).await;
-        self.unread = slice.payload;
-        Ok(())
+        self.meter.add(slice.bytes() as u64).await;
+        self.unread = slice;
+        Ok(true)
     }
 
-    fn read_entry(&mut self) -> Result<(), Refusal> {
-        let length = raw::split_document(&self.unread).map_err(Refusal::internal)?.0.len();
-        let bytes = self.unread.split_to(length);
-        let entry = Entry::read(&bytes).map_err(Refusal::internal)?;
-        // The first slice may begin before the start, and the last one may end after `until`.
-        if entry.position.ts <= self.position.ts {
-            return Ok(());
-        }
+    fn read_entry(&mut self, bytes: &Bytes) -> Result<(), Refusal> {
+        let entry = Entry::read(bytes).map_err(Refusal::internal)?;
         self.position = entry.position;
-        if entry.position.ts > self.until {
-            return Ok(());
-        }
         self.visible_at = commit_time(&entry).unwrap_or(entry.position.ts);
         (self.origin, self.is_migration) = (Origin::of(&entry), entry.from_migrate);
         if entry.op == Op::Command && entry.command().is_ok_and(|command| command.name == b"dropDatabase") {
@@ -349,7 +337,7 @@ impl<'a> Replay<'a> {
         self.head.follow_filter(&entry).map_err(Refusal::internal)?;
         let mut effects = Vec::new();
         self.interpreter
-            .interpret(&bytes, &mut effects)
+            .interpret(bytes, &mut effects)
             .map_err(Refusal::internal)?;
         for effect in effects {
             // A collection that a rename replaces is lost like a dropped one.

@@ -9,7 +9,6 @@ use headwater_oplog::effect::Effect;
 use headwater_oplog::entry;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::agent::Refusal;
-use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::OplogReader;
 
 use crate::materialize::PointInTimeData;
@@ -101,25 +100,20 @@ impl Step {
 }
 
 /// The steps after `start`, up to `until` or the end of the oplog. `reader` begins at `start`.
-pub async fn read(start: PointInTimeData, mut reader: OplogReader, until: Ts) -> Result<Vec<Step>, Refusal> {
+pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Result<Vec<Step>, Refusal> {
     let head = start.into_head();
     let mut names: BTreeMap<_, _> = head
         .collections()
         .map(|one| (one.uuid(), one.namespace().clone()))
         .collect();
     let (mut interpreter, mut steps, mut effects) = (head.interpreter(), Vec::new(), Vec::new());
-    while reader.position().ts < until
-        && let Some(slice) = reader.next().await?
-    {
-        for raw in documents(&slice.payload) {
-            let raw = raw.map_err(Refusal::internal)?;
-            let at = entry::position(raw).map_err(Refusal::internal)?.ts;
-            if head.applied().ts < at && at <= until {
-                let interpreted = interpreter.interpret(&slice.payload.slice_ref(raw), &mut effects);
-                interpreted.map_err(Refusal::internal)?;
-                let changes = effects.drain(..).filter_map(|effect| change(effect, &mut names));
-                steps.extend(changes.map(|change| Step { at, change }));
-            }
+    let mut entries = reader.entries(head.applied().ts, until);
+    while let Some(slice) = entries.next().await? {
+        for raw in slice {
+            let at = entry::position(&raw).map_err(Refusal::internal)?.ts;
+            interpreter.interpret(&raw, &mut effects).map_err(Refusal::internal)?;
+            let changes = effects.drain(..).filter_map(|effect| change(effect, &mut names));
+            steps.extend(changes.map(|change| Step { at, change }));
         }
         if steps.len() > limits::CATALOG_STEPS_MAX {
             let most = limits::CATALOG_STEPS_MAX;

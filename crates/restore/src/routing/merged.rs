@@ -196,11 +196,14 @@ impl ByKey<'_> {
     fn report(&self, key: &Bytes, readers: [usize; 2]) {
         let (name, [one, other]) = (self.name, readers.map(|reader| self.readers[reader].shard));
         let cure = "a restore with --to-cluster, or of one member at a time, keeps all";
+        let is_hidden = matches!(self.repeats, Repeats::Kept(all) | Repeats::LeftOut(all) if all.hides_ids());
         let example = || {
-            format!(
-                "such as _id {} on {one} and {other}",
+            let id = if is_hidden {
+                "***".to_owned()
+            } else {
                 shown_id(&DocumentKey(key.clone()))
-            )
+            };
+            format!("such as _id {id} on {one} and {other}")
         };
         match self.repeats {
             Repeats::Unnoticed => {}

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
-use headwater_model::{Optime, Ts, limits};
-use headwater_protocol::slices::{OplogSliceHeader, documents};
+use headwater_model::{Optime, limits};
+use headwater_protocol::slices::OplogSliceHeader;
 
 use super::heal::Detour;
 use super::index::{SegmentRef, SliceLocation};
@@ -39,25 +39,6 @@ pub struct OplogSlice {
     pub checksum: String,
     /// Its stored bytes.
     pub frame: Bytes,
-}
-
-impl OplogSlice {
-    /// The last entry not after `ts`, or the position before the slice.
-    pub(super) fn last_up_to(&self, ts: Ts) -> Result<Optime, StoreError> {
-        let key = format!("slice after {}", self.header.previous);
-        let broken = |detail: String| StoreError::damaged(&key, detail);
-        let mut last = self.header.previous;
-        for entry in documents(&self.payload) {
-            let entry = entry.map_err(|e| broken(e.to_string()))?;
-            let entry = bson::RawDocument::from_bytes(entry).map_err(|e| broken(e.to_string()))?;
-            let at: Ts = entry.get_timestamp("ts").map_err(|e| broken(e.to_string()))?.into();
-            if at > ts {
-                break;
-            }
-            last = Optime::new(at, entry.get_i64("t").unwrap_or(-1));
-        }
-        Ok(last)
-    }
 }
 
 /// The result of verifying the whole chain.
