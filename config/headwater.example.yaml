@@ -43,6 +43,7 @@ encryption:
 
 snapshots:
   interval: 6h                        # default interval between snapshots
+  windowImageEntries: 2000000         # oplog entries after which an image is kept for faster restores within the window; 0 keeps none
 
 head:
   memtableBudget: 96MiB               # memory for changes that are not yet flushed to the store

@@ -652,6 +652,14 @@ pub enum Command {
     },
     /// Changes what is known of the history of a store.
     History(StoreName, HistoryCommand),
+    /// Keeps the recovery image with this name for the point-in-time window.
+    KeepWindowImage {
+        set: ReplicaSetId,
+        epoch: Epoch,
+        name: String,
+    },
+    /// Drops all window images.
+    DropWindowImages { set: ReplicaSetId, epoch: Epoch },
 }
 
 impl Command {
@@ -677,7 +685,10 @@ impl Command {
             | Command::Copy(_)
             | Command::AlertReached { .. } => Level::THIRD,
             Command::AskCheck { kind, .. } if kind.copy().is_some() => Level::FOURTH,
-            Command::RecordSourceId { .. } | Command::History(..) => Level::FOURTH,
+            Command::RecordSourceId { .. }
+            | Command::History(..)
+            | Command::KeepWindowImage { .. }
+            | Command::DropWindowImages { .. } => Level::FOURTH,
             _ => Level::SECOND,
         }
     }

@@ -149,6 +149,11 @@ pub const SNAPSHOTS_INTERVAL: Key = Key {
     path: "snapshots.interval",
     meaning: "default interval between snapshots",
 };
+/// How often images are kept within the window.
+pub const SNAPSHOTS_WINDOW_IMAGE_ENTRIES: Key = Key {
+    path: "snapshots.windowImageEntries",
+    meaning: "oplog entries after which an image is kept for faster restores within the window; 0 keeps none",
+};
 /// Changes held in memory.
 pub const HEAD_MEMTABLE_BUDGET: Key = Key {
     path: "head.memtableBudget",
@@ -292,7 +297,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 48] = [
+pub const KEYS: [Key; 49] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -317,6 +322,7 @@ pub const KEYS: [Key; 48] = [
     ENCRYPTION_MASTER_KEY,
     ENCRYPTION_BY_DEFAULT,
     SNAPSHOTS_INTERVAL,
+    SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
     HEAD_MEMTABLE_BUDGET,
     HEAD_BLOCK_CACHE,
     CHECKS_FULL_SCAN_INTERVAL,

@@ -64,6 +64,8 @@ pub struct Settings {
     pub encrypt: bool,
     /// Seconds between snapshots of a deployment without a setting of its own.
     pub snapshot_interval_seconds: u64,
+    /// Oplog entries between two window images; 0 for none.
+    pub window_image_entries: u64,
     /// Bytes of changes that a head holds in memory before it flushes them.
     pub memtable_budget_bytes: usize,
     /// Bytes of blocks held in memory.
@@ -223,6 +225,16 @@ impl Settings {
                 keys::SNAPSHOTS_INTERVAL,
                 DEFAULT_SNAPSHOT_INTERVAL_SECONDS,
                 |text| Ok(time_between(text, "1m", "52w")? / 1000),
+            )?,
+            window_image_entries: lookup.get(
+                keys::SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
+                limits::WINDOW_IMAGE_ENTRIES,
+                |text| {
+                    let digits = text.replace(['_', ' '], "");
+                    digits
+                        .parse()
+                        .map_err(|_| format!("{text:?} is not a number of entries; write one such as 2000000"))
+                },
             )?,
             memtable_budget_bytes: lookup.get(keys::HEAD_MEMTABLE_BUDGET, limits::MEMTABLE_BUDGET_BYTES, size)?,
             block_cache_bytes: lookup.get(keys::HEAD_BLOCK_CACHE, limits::BLOCK_CACHE_BYTES, size)?,

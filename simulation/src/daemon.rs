@@ -181,6 +181,7 @@ impl Run {
                 false => self.tuning.memtable_bytes,
             },
             recovery_image_seconds: self.tuning.recovery_image_seconds,
+            window_image_entries: 50,
             maintenance_seconds: self.tuning.tend_seconds,
             merge: MergeSettings {
                 segment_bytes: 200_000,

@@ -155,6 +155,8 @@ pub const MARKS: &[&str] = &[
     "user: snapshot deleted",
     "user: snapshot kept or released",
     "user: stop and restart",
+    "window: an image shortened a replay",
+    "window: an image was kept",
 ];
 
 thread_local! {

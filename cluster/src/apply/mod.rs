@@ -27,6 +27,7 @@ mod schedules;
 mod sharding;
 pub(crate) mod snapshots;
 mod trash;
+mod window_images;
 
 use crate::command::Command;
 use crate::records::response::{Answer, Response};
@@ -113,6 +114,8 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::RecordSourceId { set, incarnation, id } => {
             replica_sets::record_source_id(state, set, *incarnation, id)
         }
+        Command::KeepWindowImage { set, epoch, name } => window_images::keep(state, set, *epoch, name),
+        Command::DropWindowImages { set, epoch } => window_images::drop_all(state, set, *epoch),
         Command::SetHeadStop {
             set,
             incarnation,

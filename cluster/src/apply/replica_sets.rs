@@ -58,6 +58,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         members: Vec::new(),
         head_stops: Vec::new(),
         source_id: None,
+        window_images: Vec::new(),
     };
     let answer = fresh.assigned();
     state.replica_sets.insert(set.clone(), fresh);

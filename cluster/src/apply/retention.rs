@@ -2,9 +2,9 @@
 
 use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
 
-use super::checkpoints;
 use super::replica_sets::{self, check_epoch};
 use super::snapshots::not_found;
+use super::{checkpoints, window_images};
 use crate::plan::retention::{is_over, plan, plan_member_retention};
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
@@ -65,6 +65,7 @@ pub(crate) fn trim(
     state.oplog_gaps.retain(|_, gaps| !gaps.is_empty());
     let start = state.oplog_starts.get(&key).map_or(floor, |known| floor.max(*known));
     state.oplog_starts.insert(key, start);
+    window_images::expire(state, set, incarnation, (Optime::ZERO, start));
     Ok(Response::Done)
 }
 
@@ -95,5 +96,6 @@ pub(crate) fn trim_between(
         !touches
     });
     gaps.insert(after, until);
+    window_images::expire(state, set, incarnation, (after, until));
     Ok(Response::Done)
 }

@@ -76,13 +76,16 @@ pub fn describe(state: &State, store: &StoreName, kind: DisagreementKind) -> Str
     }
 }
 
+/// The subject of the first store in [`conditions`].
+pub const FIRST_STORE: &str = "the store";
+
 /// The disagreements that keep every backup from being protected, each with the subject of its alert. A copy that another
 /// cluster has is only a problem of that copy.
 pub fn conditions(state: &State) -> impl Iterator<Item = (String, Condition)> {
     state.history.stores.iter().filter_map(|(store, known)| {
         let found = known.disagreement.as_ref()?;
         let subject = match store {
-            StoreName::First => "the store".to_owned(),
+            StoreName::First => FIRST_STORE.to_owned(),
             StoreName::Copy(_) if found.kind == DisagreementKind::OtherWriter => return None,
             StoreName::Copy(name) => format!("copy {name}"),
         };

@@ -207,6 +207,11 @@ pub fn is_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnation) -
     oplog_floor(state, set, incarnation) == Some(Optime::LAST)
 }
 
+/// Whether the next incarnation has expired too, so that no delayed write of this one can arrive any more.
+pub fn is_long_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnation) -> bool {
+    is_expired(state, set, incarnation) && is_expired(state, set, Incarnation(incarnation.0 + 1))
+}
+
 /// Refuses a restore that would begin with an image that has expired, or would need oplog that has.
 pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
     let is = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
@@ -215,8 +220,7 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
         || state
             .replica_sets
             .get(set)
-            .and_then(|record| record.recovery_image.as_ref())
-            .is_some_and(is);
+            .is_some_and(|record| record.images().any(is));
     if !known {
         let message = format!(
             "the image {} of {set} expired meanwhile; plan the restore again",

@@ -67,6 +67,15 @@ impl State {
         own.filter(|(_, damage)| damage.kind.is_of_blocks()).count()
     }
 
+    /// Whether any block or manifest of a replica set is known to be damaged.
+    pub fn has_damaged_images(&self, set: &ReplicaSetId) -> bool {
+        let mut known = self
+            .integrity_of(set)
+            .into_iter()
+            .flat_map(|known| known.damage.values());
+        known.any(|damage| damage.kind.is_of_blocks() || damage.kind == DamageKind::Image)
+    }
+
     /// The damage that keeps the recovery image from being restored whole.
     pub fn damage_of_head(&self, set: &ReplicaSetId) -> Option<(&String, &Damage)> {
         self.damage_of_image(set, None).next()

@@ -39,9 +39,17 @@ pub struct ReplicaSet {
     /// The `replicaSetId` of the source in this incarnation, once an agent could read it. Since level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_id: Option<String>,
+    /// Former recovery images that shorten the replay of restores within the window, the oldest first. Since level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub window_images: Vec<ImageRef>,
 }
 
 impl ReplicaSet {
+    /// The images that belong to no snapshot: the window images and the recovery image.
+    pub fn images(&self) -> impl Iterator<Item = &ImageRef> {
+        self.window_images.iter().chain(&self.recovery_image)
+    }
+
     /// Where the head of the present incarnation has stopped.
     pub fn head_stop(&self) -> Option<&HeadStop> {
         self.head_stops.iter().find(|stop| stop.incarnation == self.incarnation)

@@ -231,6 +231,15 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             incarnation: Incarnation(1),
             id: "65a1".to_owned(),
         },
+        Command::KeepWindowImage {
+            set: set(),
+            epoch: Epoch(1),
+            name: "image".to_owned(),
+        },
+        Command::DropWindowImages {
+            set: set(),
+            epoch: Epoch(1),
+        },
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
@@ -320,10 +329,12 @@ fn name(command: &Command) -> &'static str {
         Command::SetFilter { .. } => NAMES[71],
         Command::RecordSourceId { .. } => NAMES[72],
         Command::History(..) => NAMES[73],
+        Command::KeepWindowImage { .. } => NAMES[74],
+        Command::DropWindowImages { .. } => NAMES[75],
     }
 }
 
-pub const NAMES: [&str; 74] = [
+pub const NAMES: [&str; 76] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -398,4 +409,6 @@ pub const NAMES: [&str; 74] = [
     "SetFilter",
     "RecordSourceId",
     "History",
+    "KeepWindowImage",
+    "DropWindowImages",
 ];

@@ -13,12 +13,14 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 18] = [
+const SINCE_0_2_0: [&str; 20] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
     "ExpectPurges",
+    "DropWindowImages",
     "History",
+    "KeepWindowImage",
     "PlaceHold",
     "RaiseLevel",
     "RecordMembers",

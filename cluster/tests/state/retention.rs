@@ -354,6 +354,42 @@ fn the_oplog_is_released_only_before_what_is_needed_and_permanently() {
 }
 
 #[test]
+fn window_images_stay_evenly_spread_and_expire_with_their_oplog() {
+    let mut state = three();
+    let hour = |hour: u32| NEW_YEAR_S + 30 * DAY_S + hour * 3600;
+    let keep = |seconds| Command::KeepWindowImage {
+        set: set(),
+        epoch: Epoch(1),
+        name: image(seconds).name,
+    };
+    let kept = |state: &State| {
+        let images = &state.replica_sets.get(&set()).unwrap().window_images;
+        Vec::from_iter(images.iter().map(|image| image.at.ts.seconds()))
+    };
+    for seconds in (1..=200).map(hour) {
+        done(&mut state, &recovery_image(seconds));
+        // The second is repeated, and the third is late.
+        for command in [keep(seconds), keep(seconds), keep(seconds - 1)] {
+            done(&mut state, &command);
+        }
+    }
+    let all = kept(&state);
+    assert_eq!((all.len(), all[0], all[all.len() - 1]), (64, hour(1), hour(200)));
+    assert!(
+        all.windows(2)
+            .all(|pair| (3600..=5 * 3600).contains(&(pair[1] - pair[0]))),
+        "{all:?}"
+    );
+    done(&mut state, &scheduled("new"));
+    done(&mut state, &complete_at("new", hour(150)));
+    done(&mut state, &trim(hour(140), i64::from(hour(200)) * 1000));
+    assert_eq!(
+        kept(&state),
+        Vec::from_iter(all.into_iter().filter(|at| *at >= hour(140)))
+    );
+}
+
+#[test]
 fn an_ended_incarnation_stays_restorable_until_the_current_one_is_and_its_window_has_passed() {
     let mut state = three();
     done(

@@ -189,6 +189,7 @@ impl Contents {
                 sync_stop: None,
                 consistent_from: None,
                 recovery_image: None,
+                window_images: Vec::new(),
                 ..record.clone()
             });
             copied.head_stops.clone_from(&record.head_stops);

@@ -83,6 +83,7 @@ fn sample() -> Catalog {
                     members: Vec::new(),
                     head_stops: Vec::new(),
                     source_id: None,
+                    window_images: Vec::new(),
                 },
             },
             named("one", Some(image())),

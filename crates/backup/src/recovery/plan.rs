@@ -141,6 +141,10 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     for (set, record) in &mut known.sets {
         let there = found.sets.get(set).cloned().unwrap_or_default();
         *record = settled(set, record, &there, &mut losses);
+        record.window_images.retain(|image| {
+            let contents = found_incarnation(Some(&there), image.incarnation);
+            image_there(Some(&there), image).is_ok() && contents.is_some_and(|all| !all.lost.contains_key(&image.name))
+        });
     }
     known.settle_snapshots(found, &mut losses);
     known.settle_trash(found, &mut losses);
@@ -451,6 +455,7 @@ fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
         members: Vec::new(),
         head_stops: Vec::new(),
         source_id: None,
+        window_images: Vec::new(),
     }
 }
 

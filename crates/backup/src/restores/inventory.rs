@@ -3,7 +3,7 @@
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::plan::{Base, ContiguousRange};
+use headwater_restore::plan::{Base, ContiguousRange, Plan};
 use headwater_store::objects::StoreError;
 
 use crate::replica_set::ReplicaSetContext;
@@ -35,6 +35,24 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
     let mut bases: Vec<Base> = usable.collect();
     bases.sort_by_key(|base| (base.incarnation, base.at));
     bases
+}
+
+/// The same plan from the newest window image on its way. Its oplog has no gap and no repair, so the result is the same.
+pub(super) fn shortened(state: &ControlState, set: &ReplicaSetId, plan: Plan) -> Plan {
+    let record = state.replica_sets.get(set).filter(|_| !state.has_damaged_images(set));
+    let on_the_way = |image: &&ImageRef| {
+        image.incarnation == plan.incarnation() && plan.base.at.ts < image.at.ts && image.at.ts <= plan.until
+    };
+    match record.and_then(|record| record.window_images.iter().rfind(on_the_way)) {
+        Some(image) => {
+            tracing::trace!(target: "mark", "window: an image shortened a replay");
+            Plan {
+                base: base(None, image),
+                ..plan
+            }
+        }
+        None => plan,
+    }
 }
 
 /// The base for a snapshot's image. The image of a checkpoint includes the transactions that commit at the checkpoint
@@ -114,7 +132,7 @@ pub(super) fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef
     let (state, record) = set.record()?;
     let snapshots = state.snapshots_of(&set.id);
     let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
-    let mut images = images.chain(record.recovery_image.as_ref());
+    let mut images = images.chain(record.images());
     let found = images.find(|image| (image.incarnation, &image.name) == (base.incarnation, &base.name));
     found.cloned().ok_or_else(|| {
         let message = format!(

@@ -148,7 +148,7 @@ impl SyncWork {
                 }
                 return Ok(false);
             };
-            apply_slice(head, &slice, Some(until), None)?;
+            apply_slice(head, &slice, until.ts, None)?;
             head.flush_if_needed().await?;
             self.set.live_status.set_applied(self.incarnation, head.head.applied());
         }

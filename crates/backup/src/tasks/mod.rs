@@ -13,3 +13,4 @@ pub mod restore;
 pub mod retention;
 pub mod snapshot;
 pub mod source_watch;
+mod window_images;

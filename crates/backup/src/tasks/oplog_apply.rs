@@ -18,6 +18,7 @@ use headwater_model::{Optime, SnapshotId, Ts};
 use headwater_oplog::entry::Entry;
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
+use headwater_restore::materialize::{MaterializeFault, look_ahead};
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
 use tokio::time::Instant;
 
@@ -27,6 +28,7 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairKind, RepairRequest};
 use crate::tasks::head_store::HeadStore;
 use crate::tasks::source_watch::SourceWatch;
+use crate::tasks::window_images::WindowImages;
 use crate::tasks::{ddl_in_progress, snapshot};
 
 /// The most slices that one step applies, so that requests for images never wait long.
@@ -44,6 +46,7 @@ pub struct OplogApplyWork {
     recovery_image_ms: i64,
     /// Whether the slices since the recovery image had only no-ops.
     is_idle: bool,
+    window: WindowImages,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
@@ -104,6 +107,7 @@ impl OplogApplyWork {
         let reader = stores.oplog.read(applied);
         let recovery_image_ms = set.ctx.host.clock.now_ms();
         Ok(OplogApplyWork {
+            window: WindowImages::new(&set, &stores.oplog, recovery_image.incarnation, applied),
             set,
             head,
             watch,
@@ -139,11 +143,11 @@ impl OplogApplyWork {
         self.head.publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
         (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
-        Ok(())
+        self.window.keep_if_due(&self.set).await
     }
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
-    async fn apply(&mut self, slice: &OplogSlice, until: Option<Optime>) -> Result<(), Fault> {
+    async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), Fault> {
         let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_slice(&mut self.head, slice, until, Some(&mut self.watch));
@@ -277,22 +281,13 @@ impl OplogApplyWork {
 
     /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
     async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, Fault> {
-        let blocked = |e: String| Fault::Blocked(e);
         let mut outlook = self.head.head.outlook(at);
-        let mut ahead = self.oplog.read(self.head.head.applied());
-        while outlook.undecided() > 0 {
-            let Some(slice) = ahead.next().await? else {
-                return Ok(None);
-            };
-            for entry in documents(&slice.payload) {
-                let entry = slice.payload.slice_ref(entry.map_err(|e| blocked(e.to_string()))?);
-                let position = headwater_oplog::entry::position(&entry).map_err(|e| blocked(e.to_string()))?;
-                if position.ts > at {
-                    outlook.observe(&entry).map_err(|e| blocked(e.to_string()))?;
-                }
-            }
-        }
-        Ok(Some(outlook.into_commits()))
+        let read = look_ahead(&mut outlook, self.oplog.read(self.head.head.applied()), at).await;
+        read.map_err(|error| match error {
+            MaterializeFault::Oplog(error) => error.into(),
+            other => Fault::Blocked(other.to_string()),
+        })?;
+        Ok((outlook.undecided() == 0).then(|| outlook.into_commits()))
     }
 
     /// After the initial sync, a change to a document that the head does not have means that something went wrong before.
@@ -448,21 +443,13 @@ impl OplogApplyWork {
 pub fn apply_slice(
     head: &mut HeadStore,
     slice: &OplogSlice,
-    until: Option<Optime>,
+    until: Ts,
     mut watch: Option<&mut SourceWatch>,
 ) -> Result<(), Fault> {
-    for entry in documents(&slice.payload) {
-        let entry = entry.map_err(|e| Fault::Blocked(e.to_string()))?;
-        let entry = slice.payload.slice_ref(entry);
-        if let Some(until) = until {
-            let at = headwater_oplog::entry::position(&entry).map_err(|e| Fault::Blocked(e.to_string()))?;
-            if at > until {
-                break;
-            }
-        }
+    for entry in slice.entries(head.head.applied().ts, until)? {
         let before = head.head.applied();
         head.head.apply(entry.clone())?;
-        if let Some(watch) = watch.as_mut().filter(|_| head.head.applied() > before) {
+        if let Some(watch) = &mut watch {
             watch.observe(before, &entry, &mut head.head);
         }
     }
@@ -487,13 +474,13 @@ impl Work for OplogApplyWork {
             // here, so a slice from before that has nothing that must wait.
             bound = self.bound()?;
             let limit = self.limit(&bound);
-            let until = limit.map(|limit| Optime::new(limit, i64::MAX));
-            self.apply(&slice, until).await?;
+            self.apply(&slice, limit.unwrap_or(Ts::MAX)).await?;
             if limit.is_some_and(|limit| slice.header.last.ts > limit) {
                 self.held = Some(slice);
                 break;
             }
             self.head.flush_if_needed().await?;
+            self.window.count(&slice);
             (pace, has_applied) = (NextStep::Again, true);
         }
         if pace == NextStep::Idle {

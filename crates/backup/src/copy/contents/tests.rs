@@ -41,6 +41,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         members: vec![],
         head_stops: vec![],
         source_id: None,
+        window_images: Vec::new(),
     };
     let snapshot = Snapshot {
         incarnation,

@@ -37,6 +37,7 @@ use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::manifest;
 use crate::tasks::groom::remove_known;
+use crate::tasks::window_images;
 
 /// How a finding was handled.
 pub(super) struct RecordedDamage {
@@ -53,11 +54,18 @@ pub(super) async fn repair_or_record(
     mut finding: Finding,
     is_partial: bool,
 ) -> Result<RecordedDamage, Fault> {
+    // Its pack is removed because no snapshot needs it.
+    if finding.is_needless {
+        window_images::drop_all(set).await?;
+    }
     if let Some(repaired) = repaired(set, &mut finding).await? {
         return Ok(repaired);
     }
     // An image that is being written now either sees which blocks are lost, or is seen here.
     let _no_new_image = set.images.write().await;
+    if finding.kind.is_of_blocks() || finding.kind == DamageKind::Image {
+        window_images::drop_all(set).await?;
+    }
     let Affected {
         mut snapshots,
         mut head,

@@ -17,6 +17,7 @@ use super::from_copies::{heal_blocks, heal_manifest, healed_text};
 use super::living::{ImageUser, living_images};
 use super::run::Run;
 use crate::base::work::Fault;
+use crate::tasks::window_images;
 
 /// How many recovery images are checked if each is replaced while it is read.
 const RECOVERY_IMAGES_MOST: u32 = 3;
@@ -113,6 +114,9 @@ impl Run {
             counts.bytes = before.bytes + inspection.bytes;
             self.report_progress().await?;
         }
+        if self.snapshot.is_none() {
+            self.window_images(&blocks, &mut inspection).await?;
+        }
         if self.snapshot.is_some() && walked.is_empty() {
             return Err(Fault::Blocked(
                 "the snapshot is not complete, or was dropped".to_owned(),
@@ -145,6 +149,26 @@ impl Run {
             None => {}
         }
         Ok(findings.into_values().collect())
+    }
+
+    /// Drops the window images if one lacks something. That is no finding, since no point in time depends on them.
+    async fn window_images(&self, blocks: &Arc<dyn Blocks>, inspection: &mut Inspection) -> Result<(), Fault> {
+        let known = inspection.faults.len();
+        for named in self.set.record()?.1.window_images {
+            let image = match self.set.repository.images(named.incarnation).get(&named.name).await {
+                Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => None,
+                read => Image::decode(&read?).ok(),
+            };
+            if let Some(image) = &image {
+                inspection.image(blocks, image).await?;
+            }
+            let is_damaged = inspection.faults.drain(known..).count() > 0 || image.is_none();
+            // It may have expired during the check.
+            if is_damaged && self.set.record()?.1.window_images.contains(&named) {
+                return window_images::drop_all(&self.set).await;
+            }
+        }
+        Ok(())
     }
 
     /// Reads the manifest of an image, and compares it with the control state.

@@ -3,6 +3,7 @@
 use bson::raw::cstr;
 use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
 use headwater_model::Phase;
+use headwater_protocol::admin::{At, Destination, RestoreRequest};
 use headwater_protocol::agent::SyncEnd;
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
@@ -11,7 +12,9 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::replica_set::head_requests::WrittenImage;
 use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, register, registered, slice};
+use crate::restores::{self, PlanProgress, Subject};
 use crate::tasks::initial_sync::SyncWork;
+use crate::tasks::window_images;
 
 async fn after_transfer() -> Arc<ReplicaSetContext> {
     let set = registered().await;
@@ -219,4 +222,38 @@ async fn only_a_backlog_takes_another_step_at_once() {
     assert_eq!(work.step().await.unwrap(), NextStep::Again);
     assert!(matches!(work.step().await.unwrap(), NextStep::After(_)));
     assert_eq!(work.head.head.applied(), work.oplog.range().unwrap().1);
+}
+
+#[tokio::test]
+async fn a_restore_begins_with_the_last_window_image_before_it_until_anything_is_damaged() {
+    let mut work = after_initial_sync().await;
+    raise_level(&work.set, Level::FOURTH).await;
+    publish_snapshot(&work.set.clone(), work.head.snapshot_image(Some(at(5))).await.unwrap()).await;
+    let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
+    for id in 2..2000 {
+        store_entry(
+            &work,
+            rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid.clone(), "o": { "_id": id } },
+        )
+        .await;
+        work.step().await.unwrap();
+        if id % 100 == 0 {
+            work.window.add(work.set.ctx.tuning.window_image_entries / 5);
+            work.publish_recovery_image().await.unwrap();
+        }
+    }
+    let kept = Vec::from_iter(work.set.record().unwrap().1.window_images.iter().map(|image| image.at));
+    assert_eq!(kept, [at(504), at(1004), at(1504)]);
+    let (subject, progress) = (Subject::Set(work.set.clone()), PlanProgress::default());
+    let planned = async |second: u32| {
+        let request = RestoreRequest::everything(At::Position(at(second).ts.into()), Destination::Archive);
+        let view = restores::plan(&subject, &request, &progress).await.unwrap().view;
+        (view.base_at.t, view.namespaces[0].documents)
+    };
+    assert_eq!(
+        [planned(503).await, planned(1004).await, planned(1300).await],
+        [(5, 499), (1004, 1000), (1004, 1296)]
+    );
+    window_images::drop_all(&work.set).await.unwrap();
+    assert_eq!(planned(1300).await, (5, 1296));
 }

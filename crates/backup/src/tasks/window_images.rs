@@ -1,0 +1,91 @@
+//! Keeps some recovery images for the point-in-time window, so that no restore replays more than a bounded part of the oplog.
+//!
+//! They only save time: every point in time also has a snapshot and the oplog after it. So they have no second copy, and all
+//! are dropped when a block is damaged.
+
+use headwater_cluster::{Command, Level, State};
+use headwater_model::{Incarnation, Optime, ReplicaSetId};
+use headwater_store::oplog_store::{OplogSlice, OplogStore};
+
+use crate::base::submit::submit;
+use crate::base::work::Fault;
+use crate::replica_set::ReplicaSetContext;
+
+/// So many bytes of an entry take about as long to replay as one more entry.
+const BYTES_PER_ENTRY: u64 = 1024;
+/// The least that an entry takes in the store. A new owner estimates with it, and so keeps its first image rather too early.
+const STORED_BYTES_PER_ENTRY: u64 = 20;
+/// At most one of so many recovery images is kept, since each holds blocks that compactions have replaced.
+const RECOVERY_IMAGES_APART: u64 = 5;
+
+/// Counts the oplog since the last window image.
+pub(super) struct WindowImages {
+    entries: u64,
+}
+
+/// The position of the newest snapshot or window image of an incarnation.
+fn newest(state: &State, set: &ReplicaSetId, incarnation: Incarnation) -> Option<Optime> {
+    let snapshots = state
+        .snapshots_of(set)
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    let kept = state
+        .replica_sets
+        .get(set)
+        .into_iter()
+        .flat_map(|record| &record.window_images);
+    let own = snapshots.chain(kept).filter(|image| image.incarnation == incarnation);
+    own.map(|image| image.at).max()
+}
+
+impl WindowImages {
+    /// For a head that is opened at `applied`.
+    pub fn new(set: &ReplicaSetContext, oplog: &OplogStore, incarnation: Incarnation, applied: Optime) -> Self {
+        let since = newest(&set.ctx.control.state(), &set.id, incarnation).filter(|since| *since < applied);
+        let (_, bytes) = since.map_or((0, 0), |since| oplog.slices_between(since, applied));
+        WindowImages {
+            entries: bytes / STORED_BYTES_PER_ENTRY,
+        }
+    }
+
+    /// Counts a slice that the head has applied.
+    pub fn count(&mut self, slice: &OplogSlice) {
+        self.add(u64::from(slice.header.count) + slice.payload.len() as u64 / BYTES_PER_ENTRY);
+    }
+
+    pub fn add(&mut self, entries: u64) {
+        self.entries += entries;
+    }
+
+    /// Keeps the recovery image, if enough oplog lies before it.
+    pub async fn keep_if_due(&mut self, set: &ReplicaSetContext) -> Result<(), Fault> {
+        let ((state, record), tuning) = (set.record()?, &set.ctx.tuning);
+        let is_due = tuning.window_image_entries > 0 && self.entries >= tuning.window_image_entries;
+        let Some(image) = record.recovery_image.filter(|_| is_due && state.level >= Level::FOURTH) else {
+            return Ok(());
+        };
+        let last = newest(&state, &set.id, image.incarnation).unwrap_or(Optime::ZERO);
+        let seconds = u64::from(image.at.ts.seconds().saturating_sub(last.ts.seconds()));
+        if seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds {
+            let command = Command::KeepWindowImage {
+                set: set.id.clone(),
+                epoch: record.epoch,
+                name: image.name,
+            };
+            submit(&set.ctx.control, command).await?;
+            tracing::trace!(target: "mark", "window: an image was kept");
+            self.entries = 0;
+        }
+        Ok(())
+    }
+}
+
+/// Drops all window images, since one may need a damaged block.
+pub(super) async fn drop_all(set: &ReplicaSetContext) -> Result<(), Fault> {
+    let (_, record) = set.record()?;
+    if !record.window_images.is_empty() {
+        let (set_id, epoch) = (set.id.clone(), record.epoch);
+        submit(&set.ctx.control, Command::DropWindowImages { set: set_id, epoch }).await?;
+        tracing::warn!(set = %set.id, "damage: the window images are dropped, so restores replay more oplog for a while");
+    }
+    Ok(())
+}
