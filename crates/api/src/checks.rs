@@ -71,9 +71,9 @@ impl Verification {
             None => None,
             Some(at) => {
                 let request = RestoreRequest::everything(at.clone(), Destination::Archive);
-                let reader = self.ownership.to_read(&set).await?;
-                let planned = restores::replan_if_overtaken(async || restores::plan(&reader, &request).await);
-                Some(planned.await?.plan.until)
+                let subject = restores::Subject::Set(self.ownership.to_read(&set).await?);
+                let planned = restores::plan(&subject, &request, &restores::PlanProgress::default()).await?;
+                Some(planned.view.at.into())
             }
         };
         self.ask_for(set, state::CheckKind::RestoreVerification(at), None).await

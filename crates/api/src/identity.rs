@@ -83,9 +83,12 @@ impl SourceIdentity {
         Some(false)
     }
 
-    /// Adds to the plan of a restore which server answered, and whether it is the source of any deployment.
-    pub(crate) async fn describe(&self, target: &Target, plan: &mut RestorePlanView) {
-        let Ok(server) = target.server().await else { return };
+    /// Adds to the plan of a restore which server answered, and whether it is the source of any deployment. Returns a deployment
+    /// of which that is not known.
+    pub(crate) async fn describe(&self, target: &Target, plan: &mut RestorePlanView) -> Option<DeploymentName> {
+        let Ok(server) = target.server().await else {
+            return Some(plan.replica_set.deployment().clone());
+        };
         let (state, own) = (self.ctx.control.state(), plan.replica_set.deployment().clone());
         let others = state.deployments.keys().filter(|name| **name != own);
         let alike = std::iter::once(&own).chain(others);
@@ -114,6 +117,7 @@ impl SourceIdentity {
             source_of,
             ..server.view()
         });
+        first(None).cloned()
     }
 
     /// Rejects a server that is not the source of the deployment, unless the user allows that.

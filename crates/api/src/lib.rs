@@ -19,9 +19,11 @@ mod keys;
 mod membership;
 mod metrics;
 mod namespaces;
+mod oplog_amounts;
 mod orders;
 mod overview;
 mod past;
+mod plan_jobs;
 mod present;
 mod reclaim;
 mod restores;
@@ -188,6 +190,8 @@ impl Api {
             present: present.clone(),
             peers: peers.clone(),
             local: Arc::new(LocalRestores::new(ctx.clone(), tree.clone())),
+            jobs: Arc::default(),
+            shown: Arc::default(),
         });
         let past = Arc::new(Past {
             ctx: ctx.clone(),

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use headwater_backup::base::archive::ArchiveStream;
 use headwater_backup::base::context::NodeContext;
-use headwater_backup::restores::Names;
 use headwater_backup::restores::past::answer::PastReads;
 use headwater_backup::restores::past::answer::answer;
-use headwater_backup::restores::past::reading::Subject;
+use headwater_backup::restores::{Names, Subject};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::agent::Refusal;
@@ -197,12 +196,7 @@ impl Past {
     }
 
     pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {
-        self.ctx.known(name)?;
-        let member = options.replica_set.as_deref();
-        match Names::of(&self.ctx.control.state(), name).filter(|_| member.is_none()) {
-            Some(names) => self.restores.members_to_read(names).await.map(Subject::Cluster),
-            None => self.restores.member_to_read(name, member).await.map(Subject::Set),
-        }
+        self.restores.subject(name, options.replica_set.as_deref()).await
     }
 }
 

@@ -1,9 +1,9 @@
 //! Restores, as users plan, start and follow them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::try_join_all;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::local_restores::{LocalRestores, node_of};
@@ -11,15 +11,16 @@ use headwater_backup::base::archive::ArchiveStream;
 use headwater_backup::base::context::NodeContext;
 use headwater_backup::base::error::not_found;
 use headwater_backup::base::submit::submit;
-use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_backup::restores::{self, Members, Names};
+use headwater_backup::restores::{self, Names, PlanProgress, Planned, Subject};
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, State};
 use headwater_model::{DeploymentName, ReplicaSetId};
-use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::rules;
 
 use crate::identity::SourceIdentity;
+use crate::plan_jobs::{PlanJobs, ShownPlans};
 use crate::present::Presence;
 
 const WITHOUT_MAJORITY: &str = "this daemon reaches no majority, so it restores by itself, from the snapshots that it last knew. \
@@ -34,6 +35,8 @@ pub struct Restores {
     pub(crate) identity: Arc<SourceIdentity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) local: Arc<LocalRestores>,
+    pub(crate) jobs: Arc<PlanJobs>,
+    pub(crate) shown: Arc<ShownPlans>,
 }
 
 impl Restores {
@@ -43,38 +46,54 @@ impl Restores {
         name: &DeploymentName,
         request: &RestoreRequest,
     ) -> Result<RestorePlanView, Refusal> {
-        let present = self
-            .present
-            .present_for(name, request.replica_set.as_deref(), &request.at)
-            .await;
-        let (outline, mut view) = within(self.planned(name, request)).await?;
-        view.behind = present.behind(view.at.into());
+        let (planned, behind) = self.planned(name, request).await?;
+        let mut view = self.inspected(&planned, request).await?;
+        view.behind = behind;
         view.remarks
             .extend(self.peers.lack_majority().then(|| WITHOUT_MAJORITY.to_owned()));
-        let level = self.ctx.control.state().level;
-        if let Some(target) = outline.inspect_target(request, level, &mut view).await? {
-            self.identity.describe(&target, &mut view).await;
+        if planned.fixed.is_undamaged(&self.ctx.control.state()) {
+            self.shown.keep(name, request.clone(), planned.fixed.clone());
         }
         Ok(view)
     }
 
+    /// A plan, and what it may lack of the present.
     async fn planned(
         &self,
         name: &DeploymentName,
         request: &RestoreRequest,
-    ) -> Result<(restores::RestoreTarget, RestorePlanView), Refusal> {
-        Ok(match self.members_for_restore(name, request).await? {
-            Some(members) => {
-                let planned =
-                    restores::replan_if_overtaken(async || restores::plan_whole(&members, request).await).await?;
-                (planned.outline, planned.view)
-            }
-            None => {
-                let set = self.member_to_read(name, request.replica_set.as_deref()).await?;
-                let planned = restores::replan_if_overtaken(async || restores::plan(&set, request).await).await?;
-                (planned.outline, planned.view)
-            }
-        })
+    ) -> Result<(Arc<Planned>, Option<Behind>), Refusal> {
+        self.ctx.known(name)?;
+        if request.rules.is_some() {
+            restores::for_oldest_node(self.ctx.control.state().level, request.clone())?;
+        }
+        let member = request.replica_set.as_deref();
+        let present = self.present.present_for(name, member, &request.at).await;
+        let work = |progress: Arc<PlanProgress>| {
+            let (this, name, request) = (self.clone(), name.clone(), request.clone());
+            let work = async move {
+                let subject = this.subject(&name, request.replica_set.as_deref()).await?;
+                restores::plan(&subject, &request, &progress).await
+            };
+            work.boxed()
+        };
+        let (planned, is_joined) = self.jobs.plan(&self.ctx.host, (name, request), work).await?;
+        let mut behind = present.behind(planned.view.at.into());
+        if let Some(behind) = behind.as_mut().filter(|_| is_joined) {
+            behind.reason = "the plan began before them".to_owned();
+        }
+        Ok((planned, behind))
+    }
+
+    /// The plan with what its target shows.
+    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, Refusal> {
+        let (mut view, level) = (planned.view.clone(), self.ctx.control.state().level);
+        let mut doubt = Some(view.replica_set.deployment().clone());
+        if let Some(target) = planned.target.inspect_target(request, level, &mut view).await? {
+            doubt = self.identity.describe(&target, &mut view).await;
+        }
+        rules::protect_source(request, &view, doubt.as_ref())?;
+        Ok(view)
     }
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
@@ -137,16 +156,29 @@ impl Restores {
             .ok_or_else(|| not_found("restore", id))
     }
 
-    async fn create(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, Refusal> {
-        let present = self
-            .present
-            .present_for(name, order.request.replica_set.as_deref(), &order.request.at)
-            .await;
-        if let Some(members) = self.members_for_restore(name, &order.request).await? {
-            return within(restores::create_whole(&members, order, &|at| present.behind(at))).await;
-        }
-        let set = self.member_to_read(name, order.request.replica_set.as_deref()).await?;
-        within(restores::create(&set, order, &|at| present.behind(at))).await
+    /// An order that is repeated with the same token returns the same restore.
+    async fn create(&self, name: &DeploymentName, mut order: RestoreOrder) -> Result<RestoreView, Refusal> {
+        self.ctx.known(name)?;
+        order.request = restores::for_oldest_node(self.ctx.control.state().level, order.request)?;
+        let token = match restores::ordered_before(&self.ctx, name, &order)? {
+            Ok(view) => return Ok(view),
+            Err(token) => token,
+        };
+        let request = &order.request;
+        let plan = async || {
+            let shown = self.shown.take(name, request);
+            if let Some(plan) = shown.filter(|plan| plan.is_undamaged(&self.ctx.control.state())) {
+                return Ok(plan);
+            }
+            let (planned, behind) = self.planned(name, request).await?;
+            if rules::may_harm_source(request) {
+                self.inspected(&planned, request).await?;
+            }
+            let mut plan = planned.fixed.clone();
+            plan.set_behind(behind);
+            Ok(plan)
+        };
+        restores::replan_if_overtaken(plan, async |plan| restores::create(&self.ctx, token, plan).await).await
     }
 
     /// All restores known: the local ones, then those of the cluster, each newest first.
@@ -178,17 +210,16 @@ impl Restores {
     pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, Refusal> {
         let keeper = self.keeper_of(id)?;
         let restore = keeper.record(id)?;
-        let kept = restores::stored_request(id, &restore)?;
-        let members = match kept.whole {
-            true => {
-                keeper
-                    .members_for_restore(restore.replica_set.deployment(), &kept.request)
-                    .await?
-            }
-            false => None,
-        };
-        let set = keeper.ownership.to_read(&restore.replica_set).await?;
-        restores::resume(&set, id, members.as_ref()).await?;
+        let (name, request) = (
+            restore.replica_set.deployment(),
+            restores::stored_request(id, &restore)?.request,
+        );
+        if request.to.is_streamed() {
+            let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let plan = async || Ok(keeper.planned(name, &request).await?.0.fixed.clone());
+        restores::replan_if_overtaken(plan, async |plan| restores::resume(&keeper.ctx, id, plan).await).await?;
         self.restore(id).await
     }
 
@@ -200,49 +231,20 @@ impl Restores {
         restores::archive(&set, id, &restore).await
     }
 
-    /// The members of a sharded cluster that is restored as a whole; `None` if the request is for one replica set.
-    async fn members_for_restore(
-        &self,
-        name: &DeploymentName,
-        request: &RestoreRequest,
-    ) -> Result<Option<Members>, Refusal> {
+    /// A deployment, or one of its replica sets, opened for reading.
+    pub(super) async fn subject(&self, name: &DeploymentName, member: Option<&str>) -> Result<Subject, Refusal> {
         self.ctx.known(name)?;
         let state = self.ctx.control.state();
-        let names = Names::of(&state, name).filter(|_| request.replica_set.is_none());
-        let Some(names) = names else {
-            return match request.to.new_cluster() {
-                Some(_) => {
-                    let message = "only a whole sharded cluster can be restored to a new cluster: specify the deployment \
-                         without a member";
-                    Err(Refusal::new(RefusalKind::Invalid, message))
-                }
-                None => Ok(None),
-            };
+        let id = match (member, Names::of(&state, name)) {
+            (Some(set), _) => ReplicaSetId::new(name.clone(), set).map_err(Refusal::invalid)?,
+            (None, None) => self.ctx.only_set(name)?,
+            (None, Some(names)) => {
+                let stored = names.stored(&state);
+                let opening = Vec::from_iter(stored.iter().map(|id| self.ownership.to_read(id).boxed()));
+                return names.members(try_join_all(opening).await?).map(Subject::Cluster);
+            }
         };
-        self.members_to_read(names).await.map(Some)
-    }
-
-    pub(super) async fn members_to_read(&self, names: Names) -> Result<Members, Refusal> {
-        let state = self.ctx.control.state();
-        let mut opened = BTreeMap::new();
-        for id in names.stored(&state) {
-            let set = self.ownership.to_read(&id).await?;
-            opened.insert(id, set);
-        }
-        names.members(opened)
-    }
-
-    /// The named replica set of a deployment, or its only one.
-    pub(super) async fn member_to_read(
-        &self,
-        name: &DeploymentName,
-        member: Option<&str>,
-    ) -> Result<Arc<ReplicaSetContext>, Refusal> {
-        let id = match member {
-            None => self.ctx.only_set(name)?,
-            Some(set) => ReplicaSetId::new(name.clone(), set).map_err(Refusal::invalid)?,
-        };
-        self.ownership.to_read(&id).await
+        self.ownership.to_read(&id).await.map(Subject::Set)
     }
 }
 
@@ -254,20 +256,4 @@ fn view_in(state: &State, id: u64) -> Result<RestoreView, Refusal> {
         .remarks
         .extend(node_of(id).map(|_| WITHOUT_MAJORITY.to_owned()));
     Ok(view)
-}
-
-/// How long a request waits for a plan. Clients stop waiting after two minutes without an answer.
-const PLANNING_WITHIN: Duration = Duration::from_secs(60);
-
-/// Waits for a plan within one request. A plan that takes longer is finished in the background, and is ready when the
-/// client asks again.
-async fn within<T>(planning: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
-    let ended = tokio::time::timeout(PLANNING_WITHIN, planning).await;
-    ended.unwrap_or_else(|_| {
-        let message = "the restore is still being planned: it has a large oplog to read; try again";
-        Err(Refusal {
-            still_planning: true,
-            ..Refusal::new(RefusalKind::Unavailable, message)
-        })
-    })
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::base::archive::ArchiveStream;
+use headwater_backup::restores::Subject;
 use headwater_backup::restores::past::answer::answer;
-use headwater_backup::restores::past::reading::{Reading, Subject};
+use headwater_backup::restores::past::reading::Reading;
 use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts, limits};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};

@@ -7,7 +7,7 @@ use headwater_backup::base::archive::ArchiveStream;
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_backup::restores::past::answer::answer;
 use headwater_backup::restores::past::reading::Reading;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::undo::{UndoRequest, UndoView};
@@ -136,14 +136,11 @@ impl Past {
             ..plan.view.clone()
         };
         let mut running = author.begin_run((name, "undo"), run, view, summary).await?;
-        let is_silent = |run: &Run| {
-            let last = plan.last_writes.get(&run.id).unwrap_or(&run.planned);
-            u64::from(plan.end.seconds().saturating_sub(last.seconds())) > SILENT_SECONDS
-        };
-        let silent = known
+        let last_write = |run: &Run| *plan.last_writes.get(&run.id).unwrap_or(&run.planned);
+        let dead = known
             .iter()
-            .filter(|(run, age)| *age > Some(SILENT_SECONDS) && is_silent(run));
-        ended.extend(silent.map(|(run, _)| run.id));
+            .filter(|(run, age)| has_died(*age, last_write(run), plan.end));
+        ended.extend(dead.map(|(run, _)| run.id));
         let is_rival = |run: &Run| run.id != id && !ended.contains(&run.id) && run.since < until && since < run.until;
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
@@ -160,4 +157,21 @@ fn summary(view: &UndoView) -> String {
         "written {} of {}, conflicts {conflicts}, in {names}",
         view.written, view.write
     )
+}
+
+/// Whether a run without an outcome has lost its daemon, so that it is no rival of another one. The backup reaches `end`.
+fn has_died(age_seconds: Option<u64>, last_write: Ts, end: Ts) -> bool {
+    age_seconds > Some(SILENT_SECONDS) && u64::from(end.seconds().saturating_sub(last_write.seconds())) > SILENT_SECONDS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_a_rival_only_while_it_is_young_or_writes() {
+        let cases = [(3600, 3500), (3600, 10), (10, 3500)];
+        let died = cases.map(|(age, silence)| has_died(Some(age), Ts::new(5000 - silence, 1), Ts::new(5000, 1)));
+        assert_eq!(died, [true, false, false]);
+    }
 }

@@ -447,6 +447,20 @@ pub const SOURCE_MEMBERS_MAX: usize = 50;
 pub const ADDRESS_OF_MEMBER_MAX_BYTES: usize = 260;
 /// The incarnations of a replica set for which it is remembered where their head stopped. Each needed a resync by a user.
 pub const HEAD_STOPS_KEPT: usize = 8;
+/// Oplog entries between two window images. A restore replays them twice, in about ten seconds.
+pub const WINDOW_IMAGE_ENTRIES: u64 = 2_000_000;
+/// Window images of one replica set: a day at 1500 writes a second. They take 16 KiB of a catalog's piece, which is a command.
+pub const WINDOW_IMAGES_MAX: usize = 64;
+/// Plans of one deployment that a daemon makes at once. Each may hold a memtable.
+pub const PLANS_RUNNING_MAX: usize = 8;
+/// Plans that a daemon keeps for the order that follows them, at up to [`RESTORE_TEXT_MAX_BYTES`] each.
+pub const PLANS_KEPT: usize = 64;
+/// Members of a cluster that a restore opens at once. Each may hold a memtable, and reads 16 MiB of oplog ahead.
+pub const MEMBERS_OPENED_AT_ONCE: usize = 8;
+/// The rules of a restore as JSON: half of its record, or about 300 ObjectIds in a filter.
+pub const RULES_MAX_BYTES: usize = RESTORE_TEXT_MAX_BYTES / 2;
+/// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
+pub const MASK_SECRET_MIN_BYTES: usize = 16;
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// Remarks about one restore that are kept, including those on omitted data; the others are only counted…

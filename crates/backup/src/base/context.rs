@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use crate::base::eras::Eras;
 use crate::base::error::not_found;
 use crate::base::metrics::TimedObjects;
-use crate::base::outlines::Outlines;
 use crate::base::readers::Readers;
 use crate::base::scratch_space::ScratchSpace;
 use crate::base::settings::Tuning;
@@ -34,8 +33,6 @@ pub struct NodeContext {
     pub node: NodeId,
     /// Settings.
     pub tuning: Tuning,
-    /// The outlines that were made lately.
-    pub outlines: Outlines,
     /// Which shards the clusters had when.
     pub eras: Eras,
     /// The repositories of other owners that were read lately.
@@ -58,7 +55,6 @@ impl NodeContext {
             store_health: health.clone(),
             objects: Arc::new(Monitored { objects, health }),
             tuning,
-            outlines: Outlines::default(),
             eras: Eras::default(),
             readers: Readers::default(),
             scratch_space: ScratchSpace::default(),

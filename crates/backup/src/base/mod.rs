@@ -11,7 +11,6 @@ pub mod machine;
 pub mod metrics;
 pub mod needs;
 pub(crate) mod oplog_gaps;
-pub(crate) mod outlines;
 pub mod readers;
 pub mod scratch_space;
 pub mod settings;

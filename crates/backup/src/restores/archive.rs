@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::mpsc;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_protocol::admin::Destination;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::dump;
 use headwater_restore::reconcile::{Written, reconcile};
 use headwater_restore::skipping::Skipped;
 use parking_lot::Mutex;
@@ -20,7 +21,7 @@ use super::dbpath;
 use super::kept::{StoredRequest, kept_lists, stored_request};
 use super::open::source_of;
 use super::plan::plan_kept_at;
-use super::request::{chosen, selection};
+use super::request::selection;
 use crate::base::archive::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
 use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
@@ -45,7 +46,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     selection(&kept.request)?;
     if !kept.whole {
         // A restore that is impossible is refused before the stream begins.
-        plan_kept_at(set, &kept.request.at, restore).await?;
+        plan_kept_at(set, &kept.request.at, Some(restore)).await?;
     }
     let (writer, stream) = pipe(ARCHIVE_CHUNKS);
     let (set, restore) = (set.clone(), restore.clone());
@@ -101,13 +102,15 @@ async fn write_archive(
             .await?
             .0
     } else {
-        let (source, version) = source_of(set, id, restore, skipped).await?;
-        let chosen = Arc::new(chosen(&*source, &kept.request).await?);
-        let written = Arc::new(Mutex::new(Written::default()));
-        let chunks = headwater_restore::dump::archive(source, chosen.clone(), &version, written.clone());
+        let opened = source_of(set, id, restore, skipped).boxed().await?;
+        let (chosen, written) = (
+            Arc::new(opened.chosen.clone()),
+            Arc::new(Mutex::new(Written::default())),
+        );
+        let chunks = dump::archive(opened.source.clone(), chosen.clone(), &opened.version, written.clone());
         forward(set, id, chunks.map_err(Refusal::internal), out).await?;
         let left_out = reconcile(&chosen, &written.lock(), Vec::new());
-        (left_out, chosen.remarks.clone())
+        (left_out, [opened.counts().await?, chosen.remarks.clone()].concat())
     };
     Ok((left_out, [skipped.warnings(), remarks].concat()))
 }

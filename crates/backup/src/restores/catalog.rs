@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::FutureExt;
 use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::Refusal;
@@ -18,7 +19,7 @@ use headwater_restore::source::Source;
 
 use super::history::{History, steps};
 use super::materialize::definitions_at;
-use super::members::{Members, refused};
+use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
 use super::refusals::instant;
 use crate::replica_set::ReplicaSetContext;
@@ -61,8 +62,33 @@ pub(super) struct Instant<D: ?Sized> {
 struct Shard<'a, D: ?Sized> {
     name: String,
     set: &'a Arc<ReplicaSetContext>,
+    plan: Plan,
     data: Arc<D>,
     operations: Vec<Operation>,
+}
+
+impl<'a, D: Source + ?Sized> Shard<'a, D> {
+    async fn open<O: Opener<Data = D>>(
+        opener: &O,
+        (name, set): (&str, &'a Arc<ReplicaSetContext>),
+        (routing, at): (&Routing, &At),
+        (config, of_config): (&ReplicaSetId, &Plan),
+    ) -> Result<Self, Refusal> {
+        // Config servers that are a shard too have their plan already.
+        let plan = if set.id == *config {
+            of_config.clone()
+        } else {
+            opener.plan(set, at).await?
+        };
+        let data = opener.open(set, &plan, Need::Shard(name, routing)).await?;
+        Ok(Shard {
+            name: name.to_owned(),
+            operations: Operation::needing_history(&*data).await?,
+            set,
+            plan,
+            data,
+        })
+    }
 }
 
 type Histories = BTreeMap<ReplicaSetId, History>;
@@ -72,32 +98,29 @@ pub(super) async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -
     let of_config = opener.plan(&members.config, at).await?;
     let config = opener.open(&members.config, &of_config, Need::Config).await?;
     let mut routing = Routing::read(&*config).await?;
-    let (until, mut shards) = (of_config.until, Vec::new());
-    let mut plans = vec![(members.config.clone(), of_config)];
+    let (until, mut opening) = (of_config.until, Vec::new());
     for (name, set) in routing.shards() {
-        let set = members.behind(name, set)?;
-        // Config servers that are a shard too have their plan already.
-        if set.id != members.config.id {
-            plans.push((set.clone(), opener.plan(set, at).await?));
-        }
-        let (_, plan) = &plans[if set.id == members.config.id {
-            0
-        } else {
-            plans.len() - 1
-        }];
-        let data = opener.open(set, plan, Need::Shard(name, &routing)).await?;
-        shards.push(Shard {
-            name: name.clone(),
-            operations: Operation::needing_history(&*data).await?,
-            set,
-            data,
-        });
+        let shard = Shard::open(
+            opener,
+            (name, members.behind(name, set)?),
+            (&routing, at),
+            (&members.config.id, &of_config),
+        );
+        opening.push(shard.boxed());
     }
+    let shards = concurrently(opening).await?;
+    let others = shards.iter().filter(|shard| shard.set.id != members.config.id);
+    let mut plans = vec![(members.config.clone(), of_config)];
+    plans.extend(others.map(|shard| (shard.set.clone(), shard.plan.clone())));
     let (mut histories, mut begun, mut unknown) = (Histories::new(), Vec::new(), Vec::new());
     if shards.iter().any(|shard| !shard.operations.is_empty()) {
-        for (set, plan) in &plans {
-            histories.insert(set.id.clone(), History::of(set, plan).await?);
-        }
+        let reading = Vec::from_iter(plans.iter().map(|(set, plan)| History::of(set, plan).boxed()));
+        histories.extend(
+            plans
+                .iter()
+                .map(|(set, _)| set.id.clone())
+                .zip(concurrently(reading).await?),
+        );
     }
     for shard in &shards {
         for operation in &shard.operations {

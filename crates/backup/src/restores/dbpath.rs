@@ -11,11 +11,8 @@ use headwater_restore::dbpath::{Frames, Sender};
 use headwater_restore::skipping::Skipped;
 
 use super::kept::StoredRequest;
-use super::open::source_of;
-use super::request::chosen;
-use super::whole;
+use super::open::{old_cluster, source_of};
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::scratch::scratch;
 
 /// The highest term in any image of a deployment. Applications have seen the later incarnations too, whichever is restored.
 fn newest_term(state: &State, name: &DeploymentName) -> i64 {
@@ -36,16 +33,15 @@ pub(super) async fn send(
     frames: Frames,
 ) -> Result<(Vec<String>, Vec<String>), Refusal> {
     let term = newest_term(&set.ctx.control.state(), set.id.deployment());
-    let (request, mut sender) = (&kept.request, Sender::new(frames, kept.view.at, term));
+    let mut sender = Sender::new(frames, kept.view.at, term);
     if let Topology::Cluster(new) = topology {
-        let opened = whole::open(set, request, restore, scratch(set, id).await?, skipped).await?;
-        let (old, _) = opened.into_old_cluster(request).await?;
+        let (old, _) = old_cluster(set, id, restore, skipped).await?;
         sender.cluster(&old, set.id.set(), new).await?;
-    } else {
-        let (source, _) = source_of(set, id, restore, skipped).await?;
-        sender
-            .single(&*source, &chosen(&*source, request).await?, topology)
-            .await?;
+        return sender.finish().await;
     }
-    sender.finish().await
+    let opened = source_of(set, id, restore, skipped).await?;
+    sender.single(&*opened.source, &opened.chosen, topology).await?;
+    let counts = opened.counts().await?;
+    let (left_out, remarks) = sender.finish().await?;
+    Ok((left_out, [counts, remarks].concat()))
 }

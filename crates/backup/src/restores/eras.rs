@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::FutureExt;
 use headwater_model::{Incarnation, Ts};
 use headwater_protocol::admin::{At, Range};
 use headwater_protocol::agent::{Refusal, RefusalKind};
@@ -15,7 +16,7 @@ use super::history::steps;
 use super::inventory::inventory;
 use super::is_overtaken;
 use super::materialize::definitions_at;
-use super::members::{Members, refused};
+use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
 use super::refusals::not_restorable;
 use super::shared::{joined, shared};
@@ -190,10 +191,12 @@ pub(super) async fn cluster_time(members: &Members, at: &At) -> Result<At, Refus
         At::WallClock(_) => {
             // The shards cannot change after the last entry of the config servers within that second.
             let of_config = plan_at(&members.config, at).await?;
-            let mut last = of_config.until;
+            let mut planning = Vec::new();
             for (shard, set) in shards_at(&members.config, &of_config).await?.sets {
-                last = last.max(plan_at(members.behind(&shard, &set)?, at).await?.until);
+                planning.push(plan_at(members.behind(&shard, &set)?, at).boxed());
             }
+            let plans = concurrently(planning).await?;
+            let last = plans.iter().map(|plan| plan.until).fold(of_config.until, Ts::max);
             Ok(At::Position(last.into()))
         }
         At::Latest => latest(members).await,
@@ -202,8 +205,8 @@ pub(super) async fn cluster_time(members: &Members, at: &At) -> Result<At, Refus
 
 async fn latest(members: &Members) -> Result<At, Refusal> {
     let mut all = Vec::new();
-    for (name, set) in &members.sets {
-        let (bases, ranges, _) = inventory(set).await?;
+    let listing = Vec::from_iter(members.sets.values().map(|set| inventory(set).boxed()));
+    for (name, (bases, ranges, _)) in members.sets.keys().zip(concurrently(listing).await?) {
         all.extend(restorable(&bases, &ranges).into_iter().map(|range| (name, range)));
     }
     let of = |set: &str| -> Vec<Restorable> {

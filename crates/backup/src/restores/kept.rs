@@ -29,7 +29,8 @@ pub struct StoredRequest {
 
 impl StoredRequest {
     pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
-        let view = shortened(view, VIEW_KEPT_BYTES);
+        let rules = request.rules.as_ref().map_or(0, headwater_restore::rules::size);
+        let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules));
         StoredRequest {
             request,
             view,
@@ -50,6 +51,8 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     let left_out = view.namespaces.split_off(fits.count());
     view.namespaces_left_out += left_out.len() as u64;
     view.bytes_left_out += left_out.iter().map(|n| n.bytes).sum::<u64>();
+    // Viewers and support bundles see this view, and a filter may quote personal data.
+    view.rules.iter_mut().for_each(|rules| rules.collections.clear());
     let mut used = 0;
     view.search_indexes.retain(|index| {
         used += index.namespace.len() + index.name.len() + index.command.len();
@@ -137,6 +140,7 @@ mod tests {
             server: None,
             feature_compatibility: None,
             members: Vec::new(),
+            rules: None,
         }
     }
 

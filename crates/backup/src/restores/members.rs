@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::{BoxFuture, try_join_all};
+use futures::{StreamExt, TryStreamExt};
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
-use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 
 use crate::replica_set::ReplicaSetContext;
@@ -43,10 +45,10 @@ impl Names {
     }
 
     /// The members; `opened` has those that can be read.
-    pub fn members(self, opened: BTreeMap<ReplicaSetId, Arc<ReplicaSetContext>>) -> Result<Members, Refusal> {
-        let config = opened.get(&self.config).cloned();
+    pub fn members(self, opened: Vec<Arc<ReplicaSetContext>>) -> Result<Members, Refusal> {
+        let config = opened.iter().find(|set| set.id == self.config).cloned();
         let config = config.ok_or_else(|| refused(format!("there is no backup of {} yet", self.config)))?;
-        let sets = opened.into_iter().map(|(id, set)| (id.set().to_owned(), set));
+        let sets = opened.into_iter().map(|set| (set.id.set().to_owned(), set));
         Ok(Members {
             config,
             sets: sets.collect(),
@@ -60,12 +62,11 @@ impl Members {
         let (ctx, name) = (&anchor.ctx, anchor.id.deployment());
         let state = ctx.control.state();
         let names = Names::of(&state, name).ok_or_else(|| refused(format!("{name} is not a sharded cluster")))?;
-        let mut opened = BTreeMap::new();
-        for id in names.stored(&state) {
-            let set = ReplicaSetContext::open_to_read(ctx.clone(), id.clone()).await?;
-            opened.insert(id, set);
-        }
-        names.members(opened)
+        let opening = names
+            .stored(&state)
+            .into_iter()
+            .map(|id| ReplicaSetContext::open_to_read(ctx.clone(), id));
+        names.members(try_join_all(opening).await?)
     }
 
     /// The backup behind a row of `config.shards`. The name of a shard may pass from one replica set to another.
@@ -81,4 +82,10 @@ impl Members {
 
 pub(super) fn refused(message: String) -> Refusal {
     Refusal::new(RefusalKind::NotRestorable, message)
+}
+
+/// The results of work on members, in their order. Several run at once, so that their waits for the store overlap.
+pub(super) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, Refusal>>>) -> Result<Vec<T>, Refusal> {
+    let running = futures::stream::iter(work).buffered(limits::MEMBERS_OPENED_AT_ONCE);
+    running.try_collect().await
 }

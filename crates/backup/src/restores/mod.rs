@@ -1,8 +1,9 @@
 //! Restores: planned from the control state and the stores, described to users, and carried out by `tasks/restore/` or
 //! streamed as an archive.
 //!
-//! - [`mod@inventory`]: the images and oplog that a restore can start from.
-//! - [`mod@plan`]: the plan for one replica set; [`mod@whole`]: for a sharded cluster at one cluster time.
+//! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
+//! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
+//! - [`mod@whole`]: what only a sharded cluster needs.
 //! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
 //! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
 //! - [`mod@hidden`]: the instants inside an operation whose begin a backup lacks.
@@ -11,7 +12,6 @@
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
 //! - [`mod@dbpath`]: the stream from which a command writes data directories.
 //! - [`mod@target`]: checks the target server before the restore.
-//! - [`mod@outlines`]: names, definitions and counts at an instant, cached for a while.
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
 //! - [`mod@refusals`]: explains to users why an instant cannot be restored.
 //! - [`mod@past`]: reads an instant or the oplog without a restore.
@@ -28,66 +28,64 @@ mod kept;
 mod materialize;
 mod members;
 mod open;
-mod outlines;
 pub mod past;
 mod plan;
+mod planner;
 mod refusals;
 mod request;
 mod shared;
+mod subject;
 mod target;
 mod whole;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use headwater_cluster::command::PinnedImage;
 use headwater_cluster::levels::Level;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
-use headwater_model::{ReplicaSetId, Ts};
-use headwater_protocol::admin::{At, Behind, Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
+use headwater_model::DeploymentName;
+use headwater_protocol::admin::{Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::plan::Plan;
 
+use crate::base::context::NodeContext;
 use crate::base::error::not_found;
 use crate::base::submit::submit;
-use crate::replica_set::ReplicaSetContext;
-use inventory::image_ref;
-use plan::oplog_until;
 
 pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
 pub use kept::{StoredRequest, is_to_archive, kept_lists, stored_request};
 pub use materialize::materialize;
 pub use members::{Members, Names};
-pub use open::source_of;
-pub use plan::plan;
-pub use request::{chosen, load_settings};
+pub use open::{old_cluster, source_of};
+pub use planner::{FixedPlan, PlanProgress, Planned, plan};
+pub use request::load_settings;
+pub use subject::Subject;
 pub use target::RestoreTarget;
-pub use whole::{open as open_whole, plan as plan_whole};
 
 /// How often a restore is planned again because its image expired before the control state named it.
 const PLANS: usize = 5;
 
-/// Tells what an instant may lack of the present, if the request means the present.
-type Staleness<'a> = &'a (dyn Fn(Ts) -> Option<Behind> + Sync);
-
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
-fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
-    let third = [
-        ("--to-dbpath", matches!(request.to, Destination::Dbpath(_))),
-        ("--skip-damaged", request.skip_damaged),
+pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
+    let needs = [
+        (
+            "--to-dbpath",
+            matches!(request.to, Destination::Dbpath(_)),
+            Level::THIRD,
+        ),
+        ("--skip-damaged", request.skip_damaged, Level::THIRD),
         // Earlier nodes restore the settings whenever the patterns match them.
-        ("--with-settings", request.with_settings && !request.include.is_empty()),
+        (
+            "--with-settings",
+            request.with_settings && !request.include.is_empty(),
+            Level::THIRD,
+        ),
+        // Earlier nodes would ignore them, and write everything.
+        ("--filter and --rules", request.rules.is_some(), Level::FOURTH),
     ];
-    if let Some((option, _)) = third
-        .into_iter()
-        .find(|(_, is_set)| *is_set && set.ctx.control.state().level < Level::THIRD)
-    {
-        let message = format!("{option}: {}", ControlError::TooNew(Level::THIRD));
+    if let Some((option, _, needed)) = needs.into_iter().find(|(_, is_set, needed)| *is_set && level < *needed) {
+        let message = format!("{option}: {}", ControlError::TooNew(needed));
         return Err(Refusal::new(RefusalKind::Conflict, message));
     }
-    if set.ctx.control.state().level >= Level::SECOND {
+    if level >= Level::SECOND {
         return Ok(request);
     }
     let newer = [
@@ -103,114 +101,42 @@ fn for_oldest_node(set: &ReplicaSetContext, request: RestoreRequest) -> Result<R
     Ok(RestoreRequest { all_users, ..request })
 }
 
-/// Resumes a failed restore where it stopped. Its instant is planned again, because the images that it began with may be gone.
-pub async fn resume(set: &Arc<ReplicaSetContext>, id: u64, members: Option<&Members>) -> Result<(), Refusal> {
-    let restore = set.ctx.control.state().restores.get(&id).cloned();
-    let restore = restore.ok_or_else(|| not_found("restore", id))?;
-    let request = stored_request(id, &restore)?.request;
-    if request.to.is_streamed() {
-        let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
-        return Err(Refusal::new(RefusalKind::Conflict, message));
-    }
-    replan_if_overtaken(async || {
-        let uses = match members {
-            Some(members) => uses(&whole::plan(members, &request).await?.plans)?,
-            None => uses(&[(set.clone(), plan(set, &request).await?.plan)])?,
-        };
-        submit(&set.ctx.control, Command::ResumeRestore { id, uses })
-            .await
-            .map(drop)
-    })
-    .await
-}
-
-/// The images that plans use, and up to where each needs the oplog.
-fn uses(plans: &[(Arc<ReplicaSetContext>, Plan)]) -> Result<BTreeMap<ReplicaSetId, PinnedImage>, Refusal> {
-    let mut uses = BTreeMap::new();
-    for (set, plan) in plans {
-        let image = image_ref(set, &plan.base)?;
-        let until = oplog_until(plan, &image);
-        uses.insert(set.id.clone(), PinnedImage { image, until });
-    }
-    Ok(uses)
-}
-
-/// Puts a restore of one replica set into the control state, with its instant fixed. An order that is repeated with the
-/// same token returns the same restore.
-pub async fn create(
-    set: &Arc<ReplicaSetContext>,
-    mut order: RestoreOrder,
-    behind: Staleness<'_>,
-) -> Result<RestoreView, Refusal> {
-    order.request = for_oldest_node(set, order.request)?;
-    let token = match ordered_before(set, &order)? {
-        Ok(view) => return Ok(view),
-        Err(token) => token,
-    };
-    replan_if_overtaken(async || {
-        let mut planned = plan(set, &order.request).await?;
-        planned.view.behind = behind(planned.view.at.into());
-        let uses = uses(&[(set.clone(), planned.plan.clone())])?;
-        let mut request = order.request.clone();
-        if !matches!(request.at, At::Snapshot(_)) {
-            request.at = At::Position(planned.plan.until.into());
-        }
-        let kept = StoredRequest::new(request, planned.view, false);
-        store(set, token, kept, uses).await
-    })
-    .await
-}
-
-/// Like [`create`], for a whole sharded cluster. The restore belongs to the config servers' replica set.
-pub async fn create_whole(
-    members: &Members,
-    mut order: RestoreOrder,
-    behind: Staleness<'_>,
-) -> Result<RestoreView, Refusal> {
-    order.request = for_oldest_node(&members.config, order.request)?;
-    let token = match ordered_before(&members.config, &order)? {
-        Ok(view) => return Ok(view),
-        Err(token) => token,
-    };
-    replan_if_overtaken(async || {
-        let mut planned = whole::plan(members, &order.request).await?;
-        planned.view.behind = behind(planned.view.at.into());
-        let uses = uses(&planned.plans)?;
-        let request = RestoreRequest {
-            at: planned.at.clone(),
-            ..order.request.clone()
-        };
-        let kept = StoredRequest {
-            merges_by_key: members.config.ctx.control.state().level >= Level::THIRD,
-            ..StoredRequest::new(request, planned.view, true)
-        };
-        store(&members.config, token, kept, uses).await
-    })
-    .await
+/// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
+pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), Refusal> {
+    submit(&ctx.control, Command::ResumeRestore { id, uses: plan.uses })
+        .await
+        .map(drop)
 }
 
 fn is_overtaken(refusal: &Refusal) -> bool {
     matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound)
 }
 
-/// Plans again if an image expired meanwhile: before the control state named it, or while it was read.
-pub async fn replan_if_overtaken<T>(once: impl AsyncFn() -> Result<T, Refusal>) -> Result<T, Refusal> {
+/// Acts on a plan, and plans again if one of its images expired before the control state named it.
+pub async fn replan_if_overtaken<P, T>(
+    plan: impl AsyncFn() -> Result<P, Refusal>,
+    act: impl AsyncFn(P) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
     for _ in 1..PLANS {
-        match once().await {
+        match act(plan().await?).await {
             Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
             ended => return ended,
         }
     }
-    once().await
+    act(plan().await?).await
 }
 
 /// The restore that was ordered with this token before, or else the token for a new one.
-fn ordered_before(set: &ReplicaSetContext, order: &RestoreOrder) -> Result<Result<RestoreView, u64>, Refusal> {
+pub fn ordered_before(
+    ctx: &NodeContext,
+    name: &DeploymentName,
+    order: &RestoreOrder,
+) -> Result<Result<RestoreView, u64>, Refusal> {
     let Some(token) = order.token else {
-        return Ok(Err(set.ctx.host.entropy.number()));
+        return Ok(Err(ctx.host.entropy.number()));
     };
-    let state = set.ctx.control.state();
-    let is_it = |restore: &Restore| restore.token == token && restore.replica_set.deployment() == set.id.deployment();
+    let state = ctx.control.state();
+    let is_it = |restore: &Restore| restore.token == token && restore.replica_set.deployment() == name;
     match state.restores.iter().find(|(_, restore)| is_it(restore)) {
         Some((id, restore)) => same(*id, restore, &order.request).map(Ok),
         None => Ok(Err(token)),
@@ -228,24 +154,21 @@ fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreVi
     Err(Refusal::new(RefusalKind::Conflict, message))
 }
 
-async fn store(
-    set: &ReplicaSetContext,
-    token: u64,
-    kept: StoredRequest,
-    uses: BTreeMap<ReplicaSetId, PinnedImage>,
-) -> Result<RestoreView, Refusal> {
+/// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
+pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, Refusal> {
+    let FixedPlan { kept, uses } = plan;
     let request_json = serde_json::to_string(&kept).map_err(Refusal::invalid)?;
     let command = Command::CreateRestore {
         token,
-        set: set.id.clone(),
+        set: kept.view.replica_set.clone(),
         request_json,
-        created_ms: set.ctx.host.clock.now_ms(),
+        created_ms: ctx.host.clock.now_ms(),
         uses,
     };
-    let Response::RestoreCreated { id } = submit(&set.ctx.control, command).await? else {
+    let Response::RestoreCreated { id } = submit(&ctx.control, command).await? else {
         return Err(Refusal::internal("the restore was not given a number"));
     };
-    let state = set.ctx.control.state();
+    let state = ctx.control.state();
     let restore = state.restores.get(&id);
     let restore = restore.ok_or_else(|| not_found("restore", id))?;
     same(id, restore, &kept.request)
@@ -310,7 +233,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_plan_whose_image_ends_while_it_is_read_is_made_again_and_what_stays_missing_is_said() {
+    async fn a_plan_whose_image_ends_before_it_is_stored_is_made_again_and_what_stays_missing_is_said() {
         use RefusalKind::{Conflict, Invalid, NotFound};
         for (overtaken, then, planned) in [
             (vec![NotFound, Conflict], Ok(7), 3),
@@ -318,13 +241,16 @@ mod tests {
             (vec![NotFound; PLANS], Err(NotFound), PLANS),
         ] {
             let times = std::cell::Cell::new(0);
-            let outcome = replan_if_overtaken(async || {
-                times.set(times.get() + 1);
-                match overtaken.get(times.get() - 1) {
-                    Some(kind) => Err(Refusal::new(*kind, "overtaken")),
-                    None => Ok(7),
-                }
-            });
+            let outcome = replan_if_overtaken(
+                async || Ok(()),
+                async |()| {
+                    times.set(times.get() + 1);
+                    match overtaken.get(times.get() - 1) {
+                        Some(kind) => Err(Refusal::new(*kind, "overtaken")),
+                        None => Ok(7),
+                    }
+                },
+            );
             assert_eq!(
                 (outcome.await.map_err(|refusal| refusal.kind), times.get()),
                 (then, planned)

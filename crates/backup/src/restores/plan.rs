@@ -1,4 +1,4 @@
-//! Plans the restore of one replica set.
+//! The image and the oplog from which one replica set is restored, and what users see of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,26 +13,11 @@ use headwater_restore::expiry::expiring;
 use headwater_restore::naming::{Chosen, Item, Kind};
 use headwater_restore::plan::{Plan, Wanted};
 use headwater_restore::search::SearchIndex;
-use headwater_restore::skipping::Skipped;
 use tokio::time::Instant;
 
-use super::damage::{as_requested, left_out};
-use super::inventory::{base_of_restore, inventory};
-use super::outlines::outline;
+use super::inventory::{base_of_restore, inventory, shortened};
 use super::refusals::{mention_damage, not_restorable, refuse_damaged};
-use super::request::{chosen, selection};
-use super::target::{RestoreTarget, refuse_stray_database};
 use crate::replica_set::ReplicaSetContext;
-
-/// A plan, what users see of it, and what it restores.
-pub struct Planned {
-    /// The image and the end of the oplog.
-    pub plan: Plan,
-    /// What users see of it.
-    pub view: RestorePlanView,
-    /// The collections and accounts that are restored.
-    pub outline: RestoreTarget,
-}
 
 /// How long to wait for the next entry of an idle source. Every ten seconds it checks whether to write an empty entry,
 /// and skips that if anything was written since the last check. So one comes within twenty seconds, and a little more.
@@ -54,14 +39,6 @@ async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-}
-
-/// Plans a restore.
-pub async fn plan(set: &Arc<ReplicaSetContext>, request: &RestoreRequest) -> Result<Planned, Refusal> {
-    // An invalid request is refused before anything is waited for.
-    selection(request)?;
-    let plan = plan_at(set, &request.at).await?;
-    planned(set, request, plan).await
 }
 
 /// Chooses the image and the oplog for an instant.
@@ -92,12 +69,13 @@ pub(super) async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, Re
         }
     };
     let plan = headwater_restore::plan::plan(&bases, &ranges, current, &wanted);
-    plan.map_err(|refused| mention_damage(set, not_restorable(refused)))
+    let plan = plan.map_err(|refused| mention_damage(set, not_restorable(refused)))?;
+    Ok(shortened(&set.ctx.control.state(), &set.id, plan))
 }
 
 /// The plan of a restore in the control state: it begins with the image that is kept for that restore.
-pub(super) async fn plan_kept_at(set: &ReplicaSetContext, at: &At, restore: &Restore) -> Result<Plan, Refusal> {
-    let Some(image) = restore.uses.get(&set.id) else {
+pub(super) async fn plan_kept_at(set: &ReplicaSetContext, at: &At, restore: Option<&Restore>) -> Result<Plan, Refusal> {
+    let Some(image) = restore.and_then(|restore| restore.uses.get(&set.id)) else {
         return plan_at(set, at).await;
     };
     let base = base_of_restore(set, image)?;
@@ -131,18 +109,6 @@ pub(super) async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u6
 fn base_name(plan: &Plan) -> String {
     let snapshot = plan.base.snapshot.as_ref();
     snapshot.map_or_else(|| "waypoint".to_owned(), |id| id.to_string())
-}
-
-async fn planned(set: &Arc<ReplicaSetContext>, request: &RestoreRequest, plan: Plan) -> Result<Planned, Refusal> {
-    let outline = outline(set, &plan).await?;
-    let skipped = Skipped::default();
-    let chosen = chosen(&*as_requested(outline.source.clone(), "", request, &skipped), request).await?;
-    let lost = left_out([("", &outline.lost[..])], &chosen, request, &skipped)?;
-    refuse_stray_database(request, &chosen)?;
-    let mut view = view(request, &[(set.clone(), plan.clone())], &chosen).await?;
-    view.lost = lost;
-    let outline = RestoreTarget { outline, chosen };
-    Ok(Planned { plan, view, outline })
 }
 
 /// What users see of the plans of one replica set, or of the members of a cluster with the config servers first.
@@ -190,6 +156,7 @@ pub(super) async fn view(
         server: None,
         feature_compatibility: None,
         members: Vec::new(),
+        rules: None,
     })
 }
 

@@ -6,16 +6,16 @@ use headwater_protocol::agent::Refusal;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
 use headwater_restore::load::Settings;
-use headwater_restore::materialize::Extent;
-use headwater_restore::naming::{Accounts, Chosen, Item, Selection, choose};
+use headwater_restore::naming::{Accounts, Chosen, Selection, choose};
 use headwater_restore::source::{Source, Views, views};
-use headwater_restore::{accounts, search};
+use headwater_restore::{accounts, rules, search};
 
 /// Checks a request, and returns its selection of names.
 pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
     if let Destination::Dbpath(topology) = &request.to {
         headwater_restore::dbpath::check(topology).map_err(Refusal::invalid)?;
     }
+    rules::check(request).map_err(Refusal::invalid)?;
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
         .map_err(Refusal::invalid)?
@@ -68,12 +68,6 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         true => without_expiry(chosen),
         false => chosen,
     })
-}
-
-/// The collections whose documents a request needs, given the outline of its instant.
-pub(super) async fn extent(outline: &dyn Source, request: &RestoreRequest) -> Result<Extent, Refusal> {
-    let chosen = chosen(outline, request).await?;
-    Ok(Extent::Only(chosen.items.iter().filter_map(Item::uuid).collect()))
 }
 
 /// How a request is loaded into a server. Any node of the cluster may take the restore over, so its `level` counts.

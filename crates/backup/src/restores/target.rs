@@ -1,6 +1,7 @@
 //! Checks the target server of a restore before it runs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
@@ -9,13 +10,15 @@ use headwater_restore::dbpath;
 use headwater_restore::load::{LoadFault, Target, predict_faults, stray_database};
 use headwater_restore::naming::Chosen;
 use headwater_restore::search::SearchIndex;
+use headwater_restore::source::Source;
 
 use super::request::load_settings;
-use crate::base::outlines::Outline;
 
 /// The source and the selection of a plan.
 pub struct RestoreTarget {
-    pub(super) outline: Outline,
+    pub(super) source: Arc<dyn Source>,
+    /// The version of the source's servers.
+    pub(super) version: String,
     pub(super) chosen: Chosen,
 }
 
@@ -45,7 +48,7 @@ impl RestoreTarget {
     /// Checks the target and adds the findings to the plan. Refuses a restore that cannot succeed. Returns the connection, if
     /// a server has answered.
     pub async fn inspect_target(
-        self,
+        &self,
         request: &RestoreRequest,
         level: Level,
         view: &mut RestorePlanView,
@@ -53,7 +56,7 @@ impl RestoreTarget {
         let uri = match &request.to {
             Destination::Archive => return Ok(None),
             Destination::Dbpath(_) => {
-                dbpath::foresee(&*self.outline.source, &self.chosen, view).await?;
+                dbpath::foresee(&*self.source, &self.chosen, view).await?;
                 return Ok(None);
             }
             Destination::Cluster(_) => {
@@ -66,8 +69,8 @@ impl RestoreTarget {
         let target = Target::connect_to_inspect(view.replica_set.deployment(), uri)
             .await
             .map_err(|e| refusal(&e))?;
-        let settings = load_settings(request, &self.outline.version, level);
-        let foreseen = predict_faults(&*self.outline.source, &self.chosen, &target, &settings).await;
+        let settings = load_settings(request, &self.version, level);
+        let foreseen = predict_faults(&*self.source, &self.chosen, &target, &settings).await;
         let foreseen = match foreseen {
             // The target may still be starting.
             Err(LoadFault::Unreachable { target, detail }) => {

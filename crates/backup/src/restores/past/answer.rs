@@ -19,10 +19,11 @@ use headwater_restore::past::meter::Meter;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::reading::{Reading, Subject};
+use super::reading::Reading;
 use super::recent::Recent;
 use crate::base::archive::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
 use crate::replica_set::scratch::{remove_scratch, scratch};
+use crate::restores::Subject;
 
 /// Small documents that wait for the thread that sends them: about one chunk of usual ones, and 4 MiB at most.
 const WAITING_LINES: usize = 256;

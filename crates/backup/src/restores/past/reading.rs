@@ -28,55 +28,14 @@ use crate::restores::catalog::{Instant, Need, Opener, doubts, reject_incomplete,
 use crate::restores::eras::cluster_time;
 use crate::restores::inventory::image_ref;
 use crate::restores::materialize::materialize_from;
-use crate::restores::members::Members;
 use crate::restores::plan::{differed, oplog_of, plan_at};
+use crate::restores::subject::Subject;
 
 /// The keys of the documents that a request reads.
 pub type Keys = BTreeSet<DocumentKey>;
 
 /// Collections that are read whatever their names.
 pub(super) type Uuids = BTreeSet<CollectionUuid>;
-
-/// What a request reads.
-pub enum Subject {
-    /// One replica set.
-    Set(Arc<ReplicaSetContext>),
-    /// A sharded cluster as a whole.
-    Cluster(Members),
-}
-
-impl Subject {
-    /// The replica set, or the config servers.
-    pub fn anchor(&self) -> &Arc<ReplicaSetContext> {
-        match self {
-            Subject::Set(set) => set,
-            Subject::Cluster(members) => &members.config,
-        }
-    }
-
-    /// Whether it is a sharded cluster as a whole.
-    pub fn is_cluster(&self) -> bool {
-        matches!(self, Subject::Cluster(_))
-    }
-
-    /// The newest instant that can be read.
-    pub async fn latest(&self) -> Result<Ts, Refusal> {
-        let at = match self {
-            Subject::Set(_) => At::Latest,
-            Subject::Cluster(members) => cluster_time(members, &At::Latest).await?,
-        };
-        Ok(plan_at(self.anchor(), &at).await?.until)
-    }
-
-    /// All replica sets, each once.
-    pub(super) fn sets(&self) -> Vec<&Arc<ReplicaSetContext>> {
-        let mut sets = vec![self.anchor()];
-        if let Subject::Cluster(members) = self {
-            sets.extend(members.sets.values().filter(|shard| shard.id != members.config.id));
-        }
-        sets
-    }
-}
 
 /// What one request reads with.
 pub struct Reading {

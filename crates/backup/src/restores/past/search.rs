@@ -17,11 +17,12 @@ use headwater_restore::past::versions::Versions;
 use headwater_restore::plan::{Restorable, restorable};
 use headwater_store::oplog_store::Selection;
 
-use super::reading::{Reading, Subject, Uuids};
+use super::reading::{Reading, Uuids};
 use crate::base::eras::Era;
 use crate::replica_set::ReplicaSetContext;
+use crate::restores::Subject;
 use crate::restores::eras::readable_eras;
-use crate::restores::inventory::inventory;
+use crate::restores::inventory::{inventory, shortened};
 use crate::restores::members::refused;
 use crate::restores::plan::plan_at;
 
@@ -121,20 +122,15 @@ impl Reading {
             return Ok(None);
         }
         let oplog = set.oplog_to_read(stretch.start.incarnation()).await?;
+        let plan = shortened(&set.ctx.control.state(), &set.id, stretch.start.clone());
         let (start, selection) = match &interest.follow {
             Follow::Nothing => {
-                let start = self.materialize(
-                    set,
-                    &stretch.start,
-                    &Namespaces::Nothing,
-                    Uuids::new(),
-                    self.scratch.clone(),
-                );
+                let start = self.materialize(set, &plan, &Namespaces::Nothing, Uuids::new(), self.scratch.clone());
                 (start.await?, Selection::default())
             }
             Follow::Key(key) => {
                 let keys = [key.clone()].into();
-                let start = self.materialize_keys(set, &stretch.start, &keys).await?;
+                let start = self.materialize_keys(set, &plan, &keys).await?;
                 let selection = select(&oplog, start.at(), stretch.until, &keys).await?;
                 (start, selection)
             }

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::base::submit::submit;
 use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
 use crate::replica_set::ReplicaSetContext;
-use crate::restores::{chosen, is_to_archive, load_settings, open_whole, source_of, stored_request};
+use crate::restores::{is_to_archive, load_settings, old_cluster, source_of, stored_request};
 use crate::tasks::cursors;
 use reporter::ProgressReporter;
 
@@ -272,17 +272,18 @@ async fn carry_out(
             return Err(RestoreError::Final("the restore has no target server".into()));
         }
         Destination::Uri(uri) => {
-            let (source, version) = source_of(&set, id, &restore, &reporter.skipped).await?;
-            let chosen = chosen(&*source, &kept.request).await?;
-            reporter.expect(chosen.bytes());
-            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&version));
-            load(&*source, &chosen, &target, &settings, cursor, &*reporter).await
+            let opened = source_of(&set, id, &restore, &reporter.skipped).await?;
+            reporter.expect(opened.chosen.bytes());
+            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&opened.version));
+            let loading = async {
+                let mut loaded = load(&*opened.source, &opened.chosen, &target, &settings, cursor, &*reporter).await?;
+                loaded.remarks.splice(..0, opened.counts().await?);
+                Ok(loaded)
+            };
+            loading.await
         }
         Destination::Cluster(targets) => {
-            let scratch = crate::replica_set::scratch::scratch(&set, id).await;
-            let scratch = scratch.map_err(Refusal::from)?;
-            let opened = open_whole(&set, &kept.request, &restore, scratch, &reporter.skipped).await?;
-            let (old, version) = opened.into_old_cluster(&kept.request).await?;
+            let (old, version) = old_cluster(&set, id, &restore, &reporter.skipped).await?;
             reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
             let new = new_cluster(set.id.set(), &old.catalog.routing, targets, begun, &reporter).await?;
             rebuild(&old, &new, &settings(&version), cursor, &*reporter).await

@@ -1,0 +1,209 @@
+//! Plans are made by jobs, since one can take longer than any request may.
+//!
+//! A repeated request joins the job that runs for it, so a plan ends however slow the store is. A job whose client has gone ends
+//! too. A plan that was shown is kept for the order that follows it.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use headwater_backup::restores::{FixedPlan, PlanProgress, Planned};
+use headwater_host::Host;
+use headwater_model::{DeploymentName, eviction, limits};
+use headwater_protocol::admin::{At, RestoreRequest};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// How long a request waits for a plan. Clients stop waiting after two minutes without an answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+/// How long a job, or a plan that was shown, waits for the next request. A user who reads a plan decides within this time.
+const KEPT_FOR: Duration = Duration::from_secs(300);
+/// How long a result waits. Clients repeat their request at once, and a later one must see newer damage and newer writes.
+const FETCHED_WITHIN: Duration = Duration::from_secs(10);
+/// A request for `latest` joins no younger job, which would lack the writes in between for no gain.
+const LATEST_JOINS_AFTER: Duration = Duration::from_secs(10);
+
+type Outcome<P> = Result<Arc<P>, Refusal>;
+
+struct Job<P> {
+    name: DeploymentName,
+    request: RestoreRequest,
+    began: Instant,
+    asked: Mutex<Instant>,
+    progress: Arc<PlanProgress>,
+    outcome: watch::Sender<Option<Outcome<P>>>,
+}
+
+impl<P> Job<P> {
+    async fn abandoned(&self) {
+        let deadline = || *self.asked.lock() + KEPT_FOR;
+        while Instant::now() < deadline() {
+            sleep_until(deadline()).await;
+        }
+    }
+}
+
+/// The jobs of a daemon whose result nobody has fetched yet.
+pub(crate) struct PlanJobs<P = Planned>(Arc<Mutex<Vec<Arc<Job<P>>>>>);
+
+impl<P> Default for PlanJobs<P> {
+    fn default() -> Self {
+        PlanJobs(Arc::default())
+    }
+}
+
+impl<P: Send + Sync + 'static> PlanJobs<P> {
+    /// The plan for a request, and whether its job began before this call. `work` makes it, unless a job does so already.
+    pub async fn plan(
+        &self,
+        host: &Host,
+        (name, request): (&DeploymentName, &RestoreRequest),
+        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, Refusal>>,
+    ) -> Result<(Arc<P>, bool), Refusal> {
+        let (job, is_joined) = self.join_or_start(host, (name, request), work)?;
+        let mut outcome = job.outcome.subscribe();
+        let ended = async { outcome.wait_for(Option::is_some).await.ok()?.clone() };
+        let Ok(Some(outcome)) = timeout(ANSWER_WITHIN, ended).await else {
+            let message = format!("the restore is still being planned: {}", job.progress);
+            return Err(Refusal {
+                still_planning: true,
+                ..Refusal::new(RefusalKind::Unavailable, message)
+            });
+        };
+        self.0.lock().retain(|other| !Arc::ptr_eq(other, &job));
+        Ok((outcome?, is_joined))
+    }
+
+    fn join_or_start(
+        &self,
+        host: &Host,
+        (name, request): (&DeploymentName, &RestoreRequest),
+        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, Refusal>>,
+    ) -> Result<(Arc<Job<P>>, bool), Refusal> {
+        let (mut jobs, now) = (self.0.lock(), Instant::now());
+        let own = || jobs.iter().filter(|job| job.name == *name);
+        let may_join = |job: &Job<P>| request.at != At::Latest || now >= job.began + LATEST_JOINS_AFTER;
+        if let Some(job) = own().find(|job| job.request == *request && may_join(job)) {
+            *job.asked.lock() = now;
+            return Ok((job.clone(), true));
+        }
+        if own().filter(|job| job.outcome.borrow().is_none()).count() >= limits::PLANS_RUNNING_MAX {
+            let message = format!(
+                "{} restores of {name} are being planned; try again",
+                limits::PLANS_RUNNING_MAX
+            );
+            return Err(Refusal::new(RefusalKind::Unavailable, message));
+        }
+        let job = Arc::new(Job {
+            name: name.clone(),
+            request: request.clone(),
+            began: now,
+            asked: Mutex::new(now),
+            progress: Arc::default(),
+            outcome: watch::Sender::new(None),
+        });
+        jobs.push(job.clone());
+        let (all, own) = (self.0.clone(), job.clone());
+        let work = AssertUnwindSafe(work(job.progress.clone())).catch_unwind();
+        host.spawn(async move {
+            tokio::select! {
+                biased;
+                ended = work => {
+                    let ended = ended.unwrap_or_else(|_| Err(Refusal::internal("the plan failed; the daemon's log has the cause")));
+                    own.outcome.send_replace(Some(ended.map(Arc::new)));
+                }
+                () = own.abandoned() => {}
+            }
+            // The request that fetches the result frees it, so this task must not hold it.
+            let (has_result, left) = (own.outcome.borrow().is_some(), Arc::downgrade(&own));
+            drop(own);
+            if has_result {
+                sleep(FETCHED_WITHIN).await;
+            }
+            all.lock().retain(|job| !Arc::downgrade(job).ptr_eq(&left));
+        });
+        Ok((job, false))
+    }
+}
+
+/// The plans that were shown lately, each with the request that orders it.
+#[derive(Default)]
+pub(crate) struct ShownPlans(Mutex<Vec<(DeploymentName, RestoreRequest, FixedPlan, Instant)>>);
+
+impl ShownPlans {
+    pub fn keep(&self, name: &DeploymentName, mut request: RestoreRequest, plan: FixedPlan) {
+        if request.at == At::Latest {
+            request.at = At::Position(plan.view().at);
+        }
+        let mut shown = self.0.lock();
+        shown.retain(|(of, other, _, when)| when.elapsed() < KEPT_FOR && (of, other) != (name, &request));
+        shown.push((name.clone(), request, plan, Instant::now()));
+        if shown.len() > limits::PLANS_KEPT
+            && let Some(oldest) = eviction::victim(shown.iter().map(|(name, ..)| name).zip(0..))
+        {
+            shown.remove(oldest);
+        }
+    }
+
+    /// Removes the plan of an order, so that a second attempt makes a new one.
+    pub fn take(&self, name: &DeploymentName, request: &RestoreRequest) -> Option<FixedPlan> {
+        let mut shown = self.0.lock();
+        let at = shown
+            .iter()
+            .position(|(of, other, ..)| (of, other) == (name, request))?;
+        let (.., plan, when) = shown.remove(at);
+        (when.elapsed() < KEPT_FOR).then_some(plan)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use headwater_protocol::admin::Destination;
+
+    use super::*;
+
+    /// Asks for a plan that takes ten minutes, and counts the jobs that begin.
+    async fn ask(jobs: &PlanJobs<u32>, begun: &Arc<AtomicU32>, include: &str) -> Result<u32, Refusal> {
+        let request = RestoreRequest {
+            include: vec![include.to_owned()],
+            ..RestoreRequest::everything(At::Latest, Destination::Archive)
+        };
+        let work = |_| {
+            let (number, held) = (begun.fetch_add(1, Ordering::Relaxed), begun.clone());
+            let slow = async move {
+                sleep(Duration::from_secs(590)).await;
+                drop(held);
+                Ok(number)
+            };
+            slow.boxed()
+        };
+        let (host, name) = (Host::real().unwrap(), DeploymentName::new("shop").unwrap());
+        jobs.plan(&host, (&name, &request), work).await.map(|(plan, _)| *plan)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_request_joins_its_job_and_an_abandoned_job_ends() {
+        let (jobs, begun) = (PlanJobs::default(), Arc::default());
+        let mut requests = 1;
+        while let Err(refusal) = ask(&jobs, &begun, "a.*").await {
+            assert!(refusal.still_planning && refusal.message.contains("being read"));
+            requests += 1;
+        }
+        assert_eq!((requests, begun.load(Ordering::Relaxed)), (10, 1));
+
+        let names = Vec::from_iter((0..=limits::PLANS_RUNNING_MAX).map(|n| format!("db{n}.*")));
+        let answers = futures::future::join_all(names.iter().map(|name| ask(&jobs, &begun, name))).await;
+        let waiting = answers
+            .iter()
+            .filter(|answer| answer.as_ref().is_err_and(|refusal| refusal.still_planning));
+        assert_eq!(waiting.count(), limits::PLANS_RUNNING_MAX);
+        sleep(KEPT_FOR).await;
+        assert_eq!((Arc::strong_count(&begun), jobs.0.lock().len()), (1, 0));
+    }
+}
