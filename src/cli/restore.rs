@@ -3,13 +3,15 @@
 mod dbpath;
 mod dbpath_result;
 mod follow;
+mod if_empty;
 mod mongod_conf;
 mod private_build;
 pub mod receive;
+mod rules;
+mod text;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use headwater_client::client::Client;
@@ -17,7 +19,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_model::limits;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
-use headwater_protocol::admin::{RestoreRequest, RestoreView};
+use headwater_protocol::admin::{RestoreRequest, RestoreRules, RestoreView};
 use headwater_protocol::redact;
 use headwater_restore::search::SEARCH_INDEX;
 use tokio::time::Instant;
@@ -25,16 +27,15 @@ use tokio::time::Instant;
 use crate::cli::archive::Sink;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
-use crate::cli::past::printable;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, snapshot_id, typed};
-use crate::output::{Format, bytes, pairs, seconds, table, warning};
+use crate::output::Format;
 use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
 pub use follow::{ended, follow};
-
-/// How many namespaces of a plan are shown to people; `--output json` has them all.
-const NAMESPACES_SHOWN: usize = 200;
+use if_empty::{NothingToDo, TypedAt};
+use rules::RuleOptions;
+use text::few;
 
 /// Restore data to any point in time.
 #[derive(Clone, Debug, Args)]
@@ -49,6 +50,8 @@ const NAMESPACES_SHOWN: usize = 200;
   headwater restore shop --at 1795343591,42 --to-archive - | mongorestore --archive --bypassDocumentValidation
   headwater restore shop --at 2026-11-22T10:33:11Z --to-uri mongodb://spare \\
       --ns-include 'shop.orders' --ns-rename 'shop.*=rescued.*'
+  headwater restore shop --at latest --filter '{tenant: 7}' --ns-include 'shop.*' --to-dir ./tenant-7
+  headwater restore shop --at latest --rules staging.yaml --to-dbpath ./staging
   headwater restore shop --at snapshot:ID --to-cluster cfg=mongodb://new1:27019 \\
       --to-cluster sh0=mongodb://new2:27018 --to-cluster sh1=mongodb://new3:27018
   headwater restore shop --at latest --to-cluster-file new-cluster.uris\n")]
@@ -59,8 +62,8 @@ pub struct Restore {
     source: Option<Named>,
     /// Point in time: latest, 15:25, 'yesterday 15:00', '2026-11-22 10:33' (local time, or with a zone), -15m, a
     /// snapshot id or its suffix, or an oplog position T,I
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
-    at: At,
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = typed_at, add = complete::instants())]
+    at: TypedAt,
     /// Restore to the MongoDB deployment at this URI. Other local users can see a password here; omit it to be
     /// prompted, or use --to-uri-file
     #[arg(long, value_name = "URI", env = "HEADWATER_TARGET_URI", hide_env_values = true, value_parser = typed::text)]
@@ -122,6 +125,8 @@ pub struct Restore {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    rules: RuleOptions,
+    #[command(flatten)]
     dbpath: Dbpath,
     #[command(flatten)]
     from: FromStore,
@@ -158,6 +163,10 @@ pub(crate) fn instant(text: &str) -> Result<At, String> {
     at::parse(text, &restore_point::now())
 }
 
+fn typed_at(text: &str) -> Result<TypedAt, String> {
+    TypedAt::parse(text, &restore_point::now())
+}
+
 pub(crate) fn pattern(text: &str) -> Result<String, String> {
     let whole = text == "*";
     let halves = text
@@ -190,6 +199,31 @@ impl Restore {
         Some(wanted)
     }
 
+    /// Ends a command with `--if-empty` that has nothing to do, before any store or daemon is asked.
+    pub fn end_early(&self, format: Format) -> Option<Outcome> {
+        let root = self.to_dbpath.as_deref().filter(|_| self.dbpath.if_empty)?;
+        let found = || {
+            self.at.require_fixed()?;
+            NothingToDo::of(
+                self.dbpath.paths(root).into_values().collect(),
+                &self.stamp(self.rules.read()?),
+            )
+        };
+        let found = found().transpose()?;
+        Some(found.and_then(|found| format.print(&found, NothingToDo::text)))
+    }
+
+    fn stamp(&self, rules: Option<RestoreRules>) -> String {
+        let (name, member) = (
+            self.source.as_ref(),
+            self.source.as_ref().and_then(|named| named.member.clone()),
+        );
+        if_empty::stamp(
+            name.map(|named| named.deployment.as_str()),
+            &self.request(member, rules),
+        )
+    }
+
     /// Runs the command.
     pub async fn run(mut self, client: &Client, format: Format) -> Outcome {
         let began = Instant::now();
@@ -197,8 +231,11 @@ impl Restore {
         if let (Some(sink), false) = (&sink, self.dry_run) {
             sink.check()?;
         }
-        let conf = self.dbpath.conf()?;
-        let directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf)?;
+        let (conf, rules) = (self.dbpath.conf()?, self.rules.read()?);
+        let mut directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf)?;
+        if let Some(directories) = directories.as_mut().filter(|_| self.dbpath.if_empty) {
+            directories.stamp = Some(self.stamp(rules.clone()));
+        }
         let subdirectories = directories
             .as_ref()
             .map(|all| all.options.subdirectories)
@@ -210,8 +247,9 @@ impl Restore {
             return Err(failure.help("write `headwater restore NAME … --drop`"));
         }
         let source = Named::or_only(client, self.source.take()).await?;
-        self.at = snapshot_id::of_instant(client, &source.deployment, self.at).await?;
-        let request = self.request(&source);
+        self.at.at = snapshot_id::of_instant(client, &source.deployment, self.at.at).await?;
+        let request = self.request(source.member.clone(), rules);
+        headwater_restore::rules::check(&request).map_err(|why| Failure::new(Exit::Usage, why))?;
         let plan = plan(client, &source, &request).await?;
         if let Some(directories) = &directories {
             directories.check(&plan)?;
@@ -240,6 +278,7 @@ impl Restore {
         done.plan.behind = plan.behind;
         done.plan.server = plan.server;
         done.plan.search_indexes = plan.search_indexes;
+        done.plan.rules = plan.rules;
         if let Some(program) = &self.dbpath.mongod {
             private_build::complete(program, subdirectories, &mut done, &mut written).await;
         }
@@ -249,7 +288,7 @@ impl Restore {
                 subdirectories,
                 conf: self.dbpath.mongod_config.as_deref(),
             };
-            let result = dbpath_result::Done::new(done, written, &servers, &self.at);
+            let result = dbpath_result::Done::new(done, written, &servers, &self.at.at);
             format.print(&result, |result| {
                 self.done_text(&result.restore, began.elapsed()) + &result.text()
             })?;
@@ -293,11 +332,11 @@ impl Restore {
         }
     }
 
-    fn request(&self, source: &Named) -> RestoreRequest {
+    fn request(&self, member: Option<String>, rules: Option<RestoreRules>) -> RestoreRequest {
         RestoreRequest {
-            at: self.at.clone(),
+            at: self.at.at.clone(),
             to: self.destination(),
-            replica_set: source.member.clone(),
+            replica_set: member,
             include: self.ns_include.clone(),
             exclude: self.ns_exclude.clone(),
             rename: self.ns_rename.clone(),
@@ -308,6 +347,8 @@ impl Restore {
             drop: self.drop,
             allow_older_target: self.allow_older_target,
             skip_damaged: self.skip_damaged,
+            rules,
+            replace_in_source: self.rules.replace_in_source,
         }
     }
 
@@ -342,157 +383,18 @@ impl Restore {
         let protected = protected.map_or(String::new(), |name| format!(", which is the source of {name}"));
         let about = format!(
             "This writes {} of {} to {name}{protected}.{drops}",
-            at::text(&self.at),
+            at::text(&self.at.at),
             source.deployment
         );
         confirm::typed(&about, name, self.yes)
-    }
-
-    /// Which namespaces are restored, as text.
-    fn chosen(&self) -> String {
-        let mut text = match self.ns_include.is_empty() {
-            true => "everything".to_owned(),
-            false => self.ns_include.join(", "),
-        };
-        if !self.ns_exclude.is_empty() {
-            text.push_str(&format!(" without {}", self.ns_exclude.join(", ")));
-        }
-        text
-    }
-
-    /// The plan, as text.
-    fn plan_text(&self, plan: &RestorePlanView) -> String {
-        let mut facts = vec![("restore", of(plan)), ("at", restore_point::position_here(plan.at))];
-        if let At::WallClock(ms) = &self.at
-            && ms / 1000 != i64::from(plan.at.t)
-        {
-            facts.push((
-                "",
-                format!("the last change before {}", restore_point::wall_clock_here(*ms)),
-            ));
-        }
-        facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
-        facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
-        facts.extend(
-            plan.server
-                .iter()
-                .map(|server| ("server", printable(&server.to_string()))),
-        );
-        if let Some(why) = &plan.unreachable {
-            facts.push(("waits", format!("{why}; the restore begins when it answers")));
-        }
-        let search_indexes = plan
-            .search_indexes
-            .iter()
-            .map(|index| printable(&format!("{} of {}", index.name, index.namespace)));
-        let lists = [
-            ("accounts", &plan.accounts),
-            ("search index", &search_indexes.collect()),
-            ("expires", &plan.expiring),
-            ("drops", &plan.dropped),
-            ("leaves out", &plan.lost),
-            ("leaves out", &plan.left_out),
-            ("note", &plan.remarks),
-            ("unchecked", &plan.unchecked),
-        ];
-        for (name, lines) in lists {
-            let shown = lines.iter().take(LINES_SHOWN).map(|line| (name, line.clone()));
-            facts.extend(shown);
-            if let more @ 1.. = lines.len().saturating_sub(LINES_SHOWN) {
-                facts.push((name, format!("and {more} more")));
-            }
-            if name == "expires" && !lines.is_empty() {
-                facts.push(("", "--no-expiry keeps them".to_owned()));
-            }
-        }
-        format!("{}\n{}", pairs(&facts), namespaces_text(plan))
-    }
-
-    /// The destination of the data, as text.
-    fn to(&self, service: &str) -> String {
-        if let Some(path) = &self.to_dbpath {
-            return format!("the data directory {}", path.display());
-        }
-        match (&self.to_dir, &self.to_archive) {
-            (Some(path), _) => format!("the directory {}", path.display()),
-            (_, Some(path)) if path.as_os_str() == "-" => "standard output".to_owned(),
-            (_, Some(path)) => format!("the archive {}", path.display()),
-            _ => service.to_owned(),
-        }
-    }
-
-    fn done_text(&self, done: &RestoreView, took: Duration) -> String {
-        let mut text = warning(done.plan.behind.as_ref());
-        for remark in &done.remarks {
-            text.push_str(&format!("note: {remark}\n"));
-        }
-        for left_out in &done.left_out {
-            text.push_str(&format!("left out: {left_out}\n"));
-        }
-        for command in search_commands(done) {
-            text.push_str(&format!("in mongosh: {command}\n"));
-        }
-        let chosen = match (done.left_out.is_empty(), self.chosen()) {
-            (false, all) if all == "everything" => "a part of the backup".to_owned(),
-            (true, all) if all == "everything" => {
-                let filter = done
-                    .plan
-                    .remarks
-                    .iter()
-                    .find_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
-                filter.map_or(all, |filter| filter.trim().to_owned())
-            }
-            (_, chosen) => chosen,
-        };
-        let amount = match done.documents_done {
-            // Documents in an archive are counted by the program that reads it.
-            0 if self.destination() == Destination::Archive => chosen,
-            documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),
-        };
-        let missing = match (done.left_out.as_slice(), self.destination()) {
-            ([], to) if to.is_streamed() => String::new(),
-            ([], _) => "; the target rejected nothing".to_owned(),
-            (parts, _) => {
-                let mut names: Vec<String> = parts
-                    .iter()
-                    .filter_map(|part| part.split(": ").next())
-                    .map(str::to_owned)
-                    .collect();
-                names.dedup();
-                format!("; missing or incomplete: {}", few(&names))
-            }
-        };
-        let instant = restore_point::position_here(done.plan.at);
-        let to = self.to(&done.plan.to);
-        text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
-    }
-}
-
-/// The image that the restore starts from, as text.
-fn base(plan: &RestorePlanView) -> String {
-    let one = |name: &str| match name {
-        // Such an image lies between two snapshots, and is kept for restores and restarts.
-        "waypoint" => "internal snapshot".to_owned(),
-        id => format!("snapshot {id}"),
-    };
-    // Each replica set of a sharded cluster may start from another image.
-    let bases: Vec<String> = plan.base.split(", ").map(one).collect();
-    format!("{} of {}", bases.join(" and "), restore_point::position(plan.base_at))
-}
-
-/// The oplog that is applied to that image, as text.
-fn oplog(plan: &RestorePlanView) -> String {
-    let length = u64::from(plan.at.t.saturating_sub(plan.base_at.t));
-    match plan.oplog_slices {
-        0 => "no oplog".to_owned(),
-        _ => format!("{} of oplog ({})", seconds(length), bytes(plan.oplog_bytes)),
     }
 }
 
 /// Asks what a restore would do.
 pub async fn plan(client: &Client, source: &Named, request: &RestoreRequest) -> Outcome<RestorePlanView> {
     let path = format!("/api/v1/deployments/{}/restores/plan", source.deployment);
-    planned(async || client.post(&path, request).await).await
+    let plan = planned(async || client.post(&path, request).await).await?;
+    rules::require_applied(request.rules.as_ref(), &plan).map(|()| plan)
 }
 
 /// Starts a restore of exactly the instant that was shown, however long the user took to confirm it.
@@ -508,39 +410,27 @@ pub async fn start(
     let path = format!("/api/v1/deployments/{}/restores", source.deployment);
     let token = Some(rand::random());
     let order = RestoreOrder { request, token };
-    planned(async || client.post_idempotent(&path, &order).await).await
+    let started: RestoreView = planned(async || client.post_idempotent(&path, &order).await).await?;
+    let applied = rules::require_applied(order.request.rules.as_ref(), &started.plan);
+    if applied.is_err() {
+        // A daemon of another cluster answered at one of the addresses.
+        let _: RestoreView = client
+            .post(
+                &format!("/api/v1/restores/{}/cancel", started.id),
+                &serde_json::json!({}),
+            )
+            .await?;
+    }
+    applied.map(|()| started)
 }
 
 /// Repeats the request until the service has made the plan.
-async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
+pub async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
-            Err(failure) if failure.still_planning => {
-                eprintln!("planning: reading the changes since the last snapshot");
-            }
+            Err(failure) if failure.still_planning => eprintln!("{}", failure.message),
             answered => return answered,
         }
-    }
-}
-
-/// How many accounts, remarks and similar lines of a plan are shown to people.
-const LINES_SHOWN: usize = 20;
-
-fn span(took: Duration) -> String {
-    match took.as_secs() {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min {} s", seconds / 60, seconds % 60),
-        seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
-    }
-}
-
-/// The first of several names, and how many more there are.
-fn few(names: &[String]) -> String {
-    const FEW: usize = 10;
-    let shown = names.iter().take(FEW).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(FEW) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
     }
 }
 
@@ -581,36 +471,6 @@ pub fn of(plan: &RestorePlanView) -> String {
             let names: Vec<_> = members.iter().map(|member| member.set()).collect();
             format!("{} as a whole: {}", plan.replica_set.deployment(), names.join(", "))
         }
-    }
-}
-
-/// The restored namespaces, one a line.
-fn namespaces_text(plan: &RestorePlanView) -> String {
-    let rows = plan
-        .namespaces
-        .iter()
-        .take(NAMESPACES_SHOWN)
-        .map(|ns| {
-            vec![
-                ns.from.clone(),
-                ns.to.clone(),
-                match ns.is_estimate {
-                    true => format!("about {}", ns.documents),
-                    false => ns.documents.to_string(),
-                },
-                bytes(ns.bytes),
-            ]
-        })
-        .collect();
-    let namespaces = table(
-        &["in the backup", "at the target", "documents", "data"],
-        rows,
-        "No namespace is selected.",
-    );
-    let hidden = plan.namespaces.len().saturating_sub(NAMESPACES_SHOWN) as u64 + plan.namespaces_left_out;
-    match hidden {
-        0 => namespaces,
-        more => format!("{namespaces}\nand {more} namespaces more"),
     }
 }
 

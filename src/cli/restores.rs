@@ -60,7 +60,8 @@ impl Restores {
             }
             Restores::Resume { id } => {
                 let path = format!("/api/v1/restores/{id}/resume");
-                let _: RestoreView = client.post(&path, &serde_json::json!({})).await?;
+                let _: RestoreView =
+                    restore::planned(async || client.post(&path, &serde_json::json!({})).await).await?;
                 let done = restore::follow(client, id).await?;
                 format.print(&done, text)?;
                 restore::complete(&done)
@@ -144,6 +145,12 @@ pub fn text(view: &RestoreView) -> String {
         RestoreState::Running => "held up by",
         _ => "error",
     };
+    facts.extend(
+        view.plan
+            .rules
+            .iter()
+            .map(|rules| ("documents", rules.kind().to_owned())),
+    );
     facts.extend(view.error.clone().map(|why| (error, why)));
     facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
     facts.extend(view.remarks.iter().map(|remark| ("note", remark.clone())));

@@ -27,6 +27,7 @@ pub mod past;
 mod position;
 mod restores;
 pub mod retention;
+mod rules;
 pub mod slices;
 pub mod trash;
 pub mod undo;

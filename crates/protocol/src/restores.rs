@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Behind, Position};
+use crate::admin::{Behind, Position, RestoreRules, RulesView};
 
 /// The point in time to restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +161,12 @@ pub struct RestoreRequest {
     /// one fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_damaged: bool,
+    /// Filters and masks. A daemon before 0.4.0 ignores them: ask for the plan first, and check that it has `rules`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<RestoreRules>,
+    /// Whether a restore with `rules` and `drop` may replace collections in the source of a protected deployment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replace_in_source: bool,
 }
 
 impl RestoreRequest {
@@ -180,6 +186,8 @@ impl RestoreRequest {
             drop: false,
             allow_older_target: false,
             skip_damaged: false,
+            rules: None,
+            replace_in_source: false,
         }
     }
 }
@@ -291,6 +299,9 @@ pub struct RestorePlanView {
     /// them in this order, and `base_at` is the earliest of their positions.
     #[serde(default)]
     pub members: Vec<ReplicaSetId>,
+    /// The filters and masks that apply. The counts in `namespaces` are those before them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<RulesView>,
 }
 
 /// A collection that is restored.

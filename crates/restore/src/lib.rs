@@ -5,6 +5,7 @@
 //! * [`materialize`]: builds such a source from an image and the oplog after it.
 //! * [`naming`]: what is restored and under which name (pure).
 //! * [`accounts`]: which users and roles are restored; [`expiry`]: which collections delete documents by their age.
+//! * [`rules`]: filters and masks, as a source around a source.
 //! * [`search`]: search and vector indexes.
 //! * [`reconcile`]: compares what a target got with the plan (pure).
 //! * [`dump`]: mongodump's directory and archive formats.
@@ -28,6 +29,7 @@ pub mod plan;
 pub mod rebuild;
 pub mod reconcile;
 pub mod routing;
+pub mod rules;
 pub mod search;
 pub mod skipping;
 pub mod source;

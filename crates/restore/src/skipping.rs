@@ -7,9 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
+use headwater_protocol::admin::{RestoreRequest, RestoreRules};
 use parking_lot::Mutex;
 
 use crate::naming::Selection;
+use crate::rules::is_of_id;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
 
 /// What a restore leaves out, and what it warns of. Clones share it.
@@ -22,9 +24,26 @@ struct Found {
     ranges: BTreeMap<String, Vec<LostRange>>,
     left_out: BTreeMap<Namespace, String>,
     warnings: BTreeMap<Namespace, String>,
+    hides_ids: bool,
 }
 
 impl Skipped {
+    /// For a request.
+    pub fn of(request: &RestoreRequest) -> Skipped {
+        let skipped = Skipped::default();
+        skipped.follow(request);
+        skipped
+    }
+
+    /// From now on no line quotes an `_id`, if the request masks any.
+    pub fn follow(&self, request: &RestoreRequest) {
+        self.0.lock().hides_ids = request.rules.iter().flat_map(RestoreRules::masks).any(is_of_id);
+    }
+
+    pub(crate) fn hides_ids(&self) -> bool {
+        self.0.lock().hides_ids
+    }
+
     /// The source of one replica set, without the ranges that it has lost. The views of every database are read, so a loss
     /// among those that the selection cannot include is passed on and not listed.
     pub fn skipping(&self, shard: &str, source: Arc<dyn Source>, selection: &Selection) -> Arc<dyn Source> {
@@ -65,11 +84,18 @@ impl Skipped {
 
     /// What is left out, for people.
     pub fn lines(&self) -> Vec<String> {
-        let line = |shard: &str, range: &LostRange| match shard {
-            "" => format!("{range} are lost"),
-            shard => format!("{range} on shard {shard} are lost"),
-        };
         let all = self.0.lock();
+        let line = |shard: &str, range: &LostRange| {
+            let what = if all.hides_ids {
+                format!("{}: some documents", range.namespace)
+            } else {
+                range.to_string()
+            };
+            match shard {
+                "" => format!("{what} are lost"),
+                shard => format!("{what} on shard {shard} are lost"),
+            }
+        };
         let lines = all
             .ranges
             .iter()

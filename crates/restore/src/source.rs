@@ -89,7 +89,7 @@ impl PointInTimeCollection {
 }
 
 /// Reads a boolean option as the server does, which also accepts numbers.
-fn truthy(options: &Document, name: &str) -> bool {
+pub(crate) fn truthy(options: &Document, name: &str) -> bool {
     match options.get(name) {
         Some(Bson::Boolean(b)) => *b,
         Some(Bson::Int32(n)) => *n != 0,
@@ -172,6 +172,9 @@ pub enum SourceFault {
     /// The store does not answer or is full. Reading can continue once that has changed.
     #[error("the backup cannot be read at present: {0}")]
     Away(String),
+    /// A rule of the restore cannot be applied. The text has no value of a document.
+    #[error("{0}")]
+    Rule(String),
     /// The store or the head failed.
     #[error("the backup cannot be read: {0}")]
     Backup(String),
@@ -191,6 +194,7 @@ impl From<SourceFault> for Refusal {
         let kind = match fault {
             SourceFault::Away(_) => RefusalKind::Unavailable,
             SourceFault::Lost { .. } => RefusalKind::NotRestorable,
+            SourceFault::Rule(_) => RefusalKind::Invalid,
             _ => RefusalKind::Internal,
         };
         Refusal::new(kind, fault.to_string())
@@ -304,11 +308,7 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
 /// A source that holds all collections in memory: small ones, read from a file or built by the caller.
 #[derive(Clone, Debug, Default)]
 pub struct InMemoryCollections {
-    /// The documents are `None` if only the definition is known.
-    collections: Vec<(PointInTimeCollection, Option<Vec<Bytes>>)>,
-    /// The [`SourceFault::Lost`] that a reader of a collection gets before its documents.
-    lost: Vec<(CollectionUuid, SourceFault)>,
-    pub(crate) filter: NamespaceFilter,
+    collections: Vec<(PointInTimeCollection, Vec<Bytes>)>,
 }
 
 impl InMemoryCollections {
@@ -318,35 +318,19 @@ impl InMemoryCollections {
     pub fn with(mut self, mut collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
         (collection.documents, collection.is_partial) = (documents.len() as u64, false);
         collection.bytes = documents.iter().map(|d| d.len() as u64).sum();
-        self.collections.push((collection, Some(documents)));
-        self
-    }
-
-    /// Records that a range of a collection is lost.
-    pub fn with_loss(mut self, collection: CollectionUuid, lost: SourceFault) -> Self {
-        self.lost.push((collection, lost));
-        self
-    }
-
-    /// Adds a collection whose documents cannot be read.
-    pub fn with_definition(mut self, collection: PointInTimeCollection) -> Self {
-        self.collections.push((collection, None));
+        self.collections.push((collection, documents));
         self
     }
 }
 
 struct InMemoryRows<'a> {
     documents: &'a [Bytes],
-    lost: Vec<&'a SourceFault>,
     next: usize,
 }
 
 #[async_trait]
 impl Rows for InMemoryRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
-        if let Some(lost) = self.lost.pop() {
-            return Err(lost.clone());
-        }
         let end = self.documents.len().min(self.next + InMemoryCollections::BATCH);
         let batch = (self.next..end)
             .map(|n| Row {
@@ -361,10 +345,6 @@ impl Rows for InMemoryRows<'_> {
 
 #[async_trait]
 impl Source for InMemoryCollections {
-    fn filter(&self) -> NamespaceFilter {
-        self.filter.clone()
-    }
-
     fn collections(&self) -> Vec<PointInTimeCollection> {
         self.collections.iter().map(|(c, _)| c.clone()).collect()
     }
@@ -375,17 +355,12 @@ impl Source for InMemoryCollections {
             .iter()
             .find(|(c, _)| c.uuid == uuid)
             .ok_or(SourceFault::Unknown(uuid))?;
-        let documents = documents.as_ref().ok_or_else(|| {
-            SourceFault::Backup("the documents of a collection were not read; report this".to_owned())
-        })?;
         let next = match after.as_deref().and_then(|k| k.first_chunk::<8>()) {
             Some(key) => u64::from_be_bytes(*key) as usize + 1,
             None => 0,
         };
-        let lost = self.lost.iter().rev().filter(|(of, _)| *of == uuid);
         Ok(Box::new(InMemoryRows {
             documents,
-            lost: lost.map(|(_, lost)| lost).collect(),
             next: next.min(documents.len()),
         }))
     }

@@ -389,3 +389,13 @@ fn a_new_volume_takes_a_dump() {
     assert!(volume.path().join("d/c.bson").is_file() && !volume.path().join("dump.partial").exists());
     assert!(check_root(volume.path()).is_err());
 }
+
+#[test]
+fn a_segment_without_documents_changes_nothing() {
+    let header = raw(doc! { "db": "d", "collection": "c", "EOF": false, "CRC": 0_i64 });
+    let mut bytes = golden();
+    let at = bytes.windows(header.len()).position(|window| window == header).unwrap();
+    bytes.splice(at..at, [&header[..], &[0xff; 4]].concat());
+    let events = |bytes: &[u8]| format!("{:?}", parsed(bytes, 4096).unwrap());
+    assert_eq!(events(&bytes), events(&golden()));
+}

@@ -4,6 +4,7 @@
 //! interrupted stream never looks complete, because the last thing written is the end of a namespace.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bson::{Document, doc};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,6 +13,7 @@ use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt, SinkExt, StreamExt, future};
 use headwater_model::{Namespace, limits};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 use super::archive::{CRC, EntryType, FORMAT, MAGIC, TERMINATOR};
 use super::{DumpFault, metadata::metadata};
@@ -24,6 +26,8 @@ use crate::source::{Rows, Source};
 const CONCURRENT: usize = 4;
 /// A segment ends once it has this many bytes.
 const SEGMENT_TARGET: usize = limits::MIB;
+/// A filter may keep nothing for longer than a command or a proxy waits in silence. They then get a segment without documents.
+const SIGN_OF_LIFE_AFTER: Duration = Duration::from_secs(15);
 /// The name of the tool in the archive.
 const TOOL: &str = concat!("headwater ", env!("CARGO_PKG_VERSION"));
 
@@ -97,25 +101,38 @@ async fn write(
         ended(view);
     }
     let mut waiting = with_data.into_iter();
-    let mut under_way = FuturesUnordered::new();
+    let (mut under_way, mut unended) = (FuturesUnordered::new(), Vec::new());
     for item in waiting.by_ref().take(CONCURRENT) {
         let part = Part::open(source, item).await?;
+        unended.push(part.name.clone());
         under_way.push(next_segment(part));
     }
-    while let Some(segment) = under_way.next().await {
-        let (part, chunk) = segment?;
+    loop {
+        let Ok(segment) = timeout(SIGN_OF_LIFE_AFTER, under_way.next()).await else {
+            if let Some(name) = unended.first() {
+                let mut chunk = BytesMut::new();
+                header(&mut chunk, name, None)?;
+                chunk.extend_from_slice(&TERMINATOR);
+                out.send(Ok(chunk.freeze())).await?;
+            }
+            continue;
+        };
+        let Some((part, chunk)) = segment.transpose()? else {
+            return Ok(());
+        };
         out.send(Ok(chunk)).await?;
         if !part.ended {
             under_way.push(next_segment(part));
             continue;
         }
         ended(part.item);
+        unended.retain(|name| *name != part.name);
         if let Some(item) = waiting.next() {
             let part = Part::open(source, item).await?;
+            unended.push(part.name.clone());
             under_way.push(next_segment(part));
         }
     }
-    Ok(())
 }
 
 /// A collection that is being written.

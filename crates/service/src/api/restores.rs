@@ -33,6 +33,14 @@ async fn find_restore(request: &Authorized) -> Result<RestoreView, ApiError> {
     Ok(view)
 }
 
+/// A restore for the audit log. That gets the digest of its rules, since their filters may quote personal data.
+fn named(view: &RestoreView) -> String {
+    match &view.plan.rules {
+        Some(rules) => format!("restore {} ({}, rules {})", view.id, rules.kind(), rules.digest),
+        None => format!("restore {}", view.id),
+    }
+}
+
 fn add_restore_to_audit(request: &Authorized, view: &RestoreView, about: String) {
     request.add_to_audit(Details {
         deployment: Some(view.plan.replica_set.deployment().clone()),
@@ -67,6 +75,7 @@ async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<Resto
         .await?;
     request.add_to_audit(Details {
         restore: Some(view.id),
+        about: view.plan.rules.is_some().then(|| format!("{} begun", named(&view))),
         ..Details::default()
     });
     Ok(view)
@@ -84,19 +93,19 @@ async fn restore(request: Authorized) -> Answer<RestoreView> {
 
 async fn cancel_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, format!("restore {}", view.id));
+    add_restore_to_audit(&request, &view, named(&view));
     Ok(request.api.restores.cancel_restore(view.id).await?)
 }
 
 async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, format!("restore {}", view.id));
+    add_restore_to_audit(&request, &view, named(&view));
     Ok(request.api.restores.resume_restore(view.id).await?)
 }
 
 async fn restore_archive(request: Authorized) -> Answer<Archive> {
     let view = find_restore(&request).await?;
     let archive = request.api.restores.archive(view.id).await?;
-    add_restore_to_audit(&request, &view, format!("the archive of restore {}", view.id));
+    add_restore_to_audit(&request, &view, format!("the archive of {}", named(&view)));
     Ok(Archive(archive))
 }

@@ -133,6 +133,7 @@ async fn written(
         paths: [(String::new(), mongod.data())].into(),
         options: Options::default(),
         checks_space: false,
+        stamp: None,
     };
     let (done, written) = match directories.receive(client, &start().await?).await {
         Err(failure) if failure.exit == Exit::Conflict => return instead(&failure.message),

@@ -16,6 +16,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
+use super::rules::{fill_for_filters, filters_equal_find};
 use crate::dbpath::replicated::{Started, address, text};
 use crate::dbpath::shop::{KINDS, commands, pasted};
 use crate::setup::case::{run, says, server};
@@ -188,8 +189,12 @@ async fn a_sharded_cluster_is_equal_at_every_kind_of_target() -> Result<()> {
     .await?;
     let accounts: Vec<Bson> = (0..50).map(|id| doc! { "_id": id }.into()).collect();
     run(&client, "bank", doc! { "insert": "accounts", "documents": accounts }).await?;
+    fill_for_filters(&client, "bank", "accounts").await?;
     fill(&client).await?;
     let backup = Backup::of(&env, &source).await?;
+    let target = env.mongod(server(RELEASE).mongod).await?;
+    filters_equal_find(&backup.headwater, &backup.at, (&client, "bank.accounts"), &target, 5).await?;
+    drop(target);
 
     let (root, programs) = (
         env.new_folder("new")?.display().to_string(),

@@ -11,5 +11,6 @@ mod mongorestore;
 mod options;
 mod plans;
 mod replacing;
+pub mod rules;
 mod search_indexes;
 mod settings;

@@ -14,13 +14,14 @@ use super::terminal::Terminal;
 use crate::operations::{SECRET, workspace};
 
 /// In the order in which they run, each with the number of its blocks with output that are run.
-const GUIDES: [(&str, usize); 14] = [
+const GUIDES: [(&str, usize); 15] = [
     ("cluster", 1),
     ("upgrade", 1),
     ("storage", 1),
     ("access", 1),
     ("encryption", 1),
     ("query", 1),
+    ("masking", 2),
     ("migrating", 1),
     ("verification", 1),
     ("retention", 2),
@@ -106,6 +107,12 @@ async fn the_path_to_production_works_and_the_guides_show_real_output() -> Resul
     let shop = source.client().database("shop");
     let orders = (1..=1200).map(|n| doc! { "_id": n, "customer": n % 500, "total": n * 3 });
     shop.collection::<Document>("orders").insert_many(orders).await?;
+    let customer = |n: i32| {
+        let cards = [doc! { "number": n }];
+        doc! { "_id": n, "email": format!("{n}@example.com"), "name": "A", "cards": &cards[..], "born": 1970 }
+    };
+    let customers = shop.collection::<Document>("customers");
+    customers.insert_many((0..500).map(customer)).await?;
     shop.collection("logs").insert_one(doc! { "text": "opened" }).await?;
     let user = doc! { "createUser": "backup", "pwd": SECRET, "roles": ["backup", "clusterMonitor"] };
     source.client().database("admin").run_command(user).await?;
@@ -166,6 +173,9 @@ async fn the_path_to_production_works_and_the_guides_show_real_output() -> Resul
     ensure!(!hook.received().is_empty(), "the webhook got no test");
 
     terminal.run("cd ~ && mv kit first-kit").await?;
+    let masking = page("masking")?;
+    let rules = masking.split("```").find_map(|block| block.strip_prefix("yaml\n"));
+    fs::write(terminal.home().join("staging.yaml"), rules.context("no rules")?)?;
     for (guide, count) in GUIDES {
         site.read(&terminal, guide, count).await?;
     }

@@ -1,0 +1,244 @@
+//! Rewrites the masked values of a raw document. Pure.
+
+use bson::{Bson, RawDocument, rawdoc};
+use headwater_model::limits;
+use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_protocol::admin::{Mask, MaskKind};
+
+use super::pseudonym::Key;
+
+/// No mail reaches this domain (RFC 2606).
+const DOMAIN: &str = "@example.invalid";
+
+enum Action {
+    Remove,
+    /// With a document that has the value as its only field.
+    Set(Vec<u8>),
+    Hash,
+    Email,
+}
+
+/// What is masked in a field.
+enum Node {
+    /// All of it, by the mask with this number.
+    Value(usize, Action),
+    Fields(Fields),
+}
+
+type Fields = Vec<(Vec<u8>, Node)>;
+
+/// The masks of one rule.
+pub(super) struct Masks {
+    fields: Fields,
+    key: Key,
+    pub all: Vec<Mask>,
+}
+
+/// What one mask has met.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Matches {
+    /// Whether any document has its path.
+    pub is_found: bool,
+    /// The values that it has replaced or removed.
+    pub changed: u64,
+    /// The first result, for people.
+    pub example: Option<String>,
+}
+
+/// Why a document cannot be masked.
+pub(super) enum MaskError {
+    /// The mask with this number has met a value of this type.
+    Type(usize, u8),
+    /// Its path leads into a value of this type, which would stay as it is.
+    Path(usize, u8),
+    Malformed,
+}
+
+impl From<BsonFault> for MaskError {
+    fn from(_: BsonFault) -> MaskError {
+        MaskError::Malformed
+    }
+}
+
+/// The names of a path.
+pub(super) fn names(path: &str) -> Result<Vec<&str>, String> {
+    let names = Vec::from_iter(path.split('.'));
+    let is_name = |name: &&str| !name.is_empty() && !name.contains('\0') && !["*", "$", "$[]"].contains(name);
+    match names.iter().all(is_name) && names.len() < limits::BSON_MAX_DEPTH {
+        true => Ok(names),
+        false => Err(format!(
+            "{path:?} is not a path; write field names with dots between them, and nothing for arrays"
+        )),
+    }
+}
+
+fn insert(fields: &mut Fields, path: &[&str], leaf: Node) -> Option<()> {
+    let (name, rest) = path.split_first()?;
+    let known = fields.iter().position(|(known, _)| known == name.as_bytes());
+    if rest.is_empty() {
+        return known.is_none().then(|| fields.push((name.as_bytes().into(), leaf)));
+    }
+    let at = known.unwrap_or_else(|| {
+        fields.push((name.as_bytes().into(), Node::Fields(Vec::new())));
+        fields.len() - 1
+    });
+    match &mut fields[at].1 {
+        Node::Fields(inner) => insert(inner, rest, leaf),
+        Node::Value(..) => None,
+    }
+}
+
+/// A name with dots counts as a path too, since its writer may have meant that.
+fn find<'a>(fields: &'a Fields, name: &[u8]) -> Option<&'a Node> {
+    fields
+        .iter()
+        .find_map(|(known, node)| match (name.strip_prefix(&known[..])?, node) {
+            ([], _) | ([b'.', ..], Node::Value(..)) => Some(node),
+            ([b'.', rest @ ..], Node::Fields(inner)) => find(inner, rest),
+            _ => None,
+        })
+}
+
+fn first_mask(fields: &Fields) -> usize {
+    match fields.first() {
+        Some((_, Node::Value(number, _))) => *number,
+        Some((_, Node::Fields(inner))) => first_mask(inner),
+        None => 0,
+    }
+}
+
+impl Masks {
+    pub fn new(all: &[Mask], secret: &str) -> Result<Masks, String> {
+        let mut fields = Fields::new();
+        for (number, Mask { path, with, .. }) in all.iter().enumerate() {
+            let action = match with {
+                MaskKind::Remove => Action::Remove,
+                MaskKind::Hash => Action::Hash,
+                MaskKind::Email => Action::Email,
+                MaskKind::Set(text) => {
+                    let value = headwater_query::parse_value(text).map_err(|e| format!("the value for {path}: {e}"))?;
+                    Action::Set(rawdoc! { "": value }.into_bytes())
+                }
+            };
+            insert(&mut fields, &names(path)?, Node::Value(number, action))
+                .ok_or_else(|| format!("{path} overlaps the path of another mask; keep one of them"))?;
+        }
+        Ok(Masks {
+            fields,
+            key: Key::of(secret),
+            all: all.to_vec(),
+        })
+    }
+
+    /// Appends a masked document. `matches` has an entry for each mask.
+    pub fn write(&self, out: &mut Vec<u8>, document: &[u8], matches: &mut [Matches]) -> Result<(), MaskError> {
+        let mut pass = Pass {
+            key: &self.key,
+            out,
+            matches,
+        };
+        pass.document(document, &self.fields, 0)
+    }
+
+    /// An error for people, without the value.
+    pub fn explain(&self, error: &MaskError) -> String {
+        let name = |kind: u8| bson::spec::ElementType::from(kind).map_or_else(String::new, |kind| format!("{kind:?}"));
+        match *error {
+            MaskError::Type(number, kind) => {
+                let (mask, takes) = match self.all[number].with {
+                    MaskKind::Email => ("email", "strings"),
+                    _ => ("hash", "strings, integers, ObjectIds and UUIDs"),
+                };
+                let (path, kind) = (&self.all[number].path, name(kind));
+                format!("{path} has a value of type {kind}, and the mask {mask} takes only {takes}; use set or remove")
+            }
+            MaskError::Path(number, kind) => format!(
+                "the path {} leads into a value of type {}, which would stay unmasked; mask the field that has this value",
+                self.all[number].path,
+                name(kind)
+            ),
+            MaskError::Malformed => "a document cannot be read; run `headwater verify data`".to_owned(),
+        }
+    }
+}
+
+struct Pass<'a> {
+    key: &'a Key,
+    out: &'a mut Vec<u8>,
+    matches: &'a mut [Matches],
+}
+
+impl Pass<'_> {
+    fn document(&mut self, document: &[u8], fields: &Fields, depth: usize) -> Result<(), MaskError> {
+        let writer = Writer::begin(self.out);
+        for field in raw::elements(document) {
+            let field = field?;
+            match find(fields, field.name) {
+                Some(node) => self.value(field, node, depth + 1)?,
+                None => raw::element(self.out, field),
+            }
+        }
+        Ok(writer.end(self.out)?)
+    }
+
+    /// Writes a field, or an element of an array.
+    fn value(&mut self, value: Element<'_>, node: &Node, depth: usize) -> Result<(), MaskError> {
+        if depth > 2 * limits::BSON_MAX_DEPTH {
+            return Err(MaskError::Malformed);
+        }
+        if let Node::Value(number, _) = node {
+            self.matches[*number].is_found = true;
+        }
+        let start = self.out.len();
+        let number = match (node, value.kind) {
+            (Node::Value(number, Action::Remove), _) => number,
+            (Node::Value(number, Action::Set(holder)), _) => {
+                let new = raw::elements(holder).next().ok_or(MaskError::Malformed)??;
+                raw::name(self.out, new.kind, value.name);
+                self.out.extend_from_slice(new.value);
+                number
+            }
+            // These say nothing about a person.
+            (_, kind::NULL | kind::UNDEFINED) => {
+                raw::element(self.out, value);
+                return Ok(());
+            }
+            (_, kind::ARRAY) => {
+                raw::name(self.out, value.kind, value.name);
+                let writer = Writer::begin(self.out);
+                for element in raw::elements(value.value) {
+                    self.value(element?, node, depth + 1)?;
+                }
+                return Ok(writer.end(self.out)?);
+            }
+            (Node::Fields(fields), kind::DOCUMENT) => {
+                raw::name(self.out, value.kind, value.name);
+                return self.document(value.value, fields, depth);
+            }
+            (Node::Fields(fields), other) => return Err(MaskError::Path(first_mask(fields), other)),
+            (Node::Value(number, action), _) => {
+                raw::name(self.out, value.kind, value.name);
+                let written = match action {
+                    Action::Email => self.key.write_text(self.out, value, DOMAIN),
+                    _ => self.key.write(self.out, value),
+                };
+                written.ok_or(MaskError::Type(*number, value.kind))?;
+                number
+            }
+        };
+        let matches = &mut self.matches[*number];
+        matches.changed += 1;
+        matches.example.get_or_insert_with(|| shown(&self.out[start..]));
+        Ok(())
+    }
+}
+
+/// The value of a field that was just written.
+fn shown(field: &[u8]) -> String {
+    let holder = [&(field.len() as u32 + 5).to_le_bytes(), field, &[0]].concat();
+    let first = RawDocument::from_bytes(&holder)
+        .ok()
+        .and_then(|holder| holder.iter().next()?.ok());
+    let value = first.and_then(|(_, value)| Bson::try_from(value).ok());
+    value.map_or_else(|| "removed".to_owned(), |value| value.to_string())
+}

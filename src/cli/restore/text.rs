@@ -1,0 +1,217 @@
+//! The plan and the result of a restore, as text.
+
+use std::time::Duration;
+
+use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView};
+
+use super::{Restore, of, rules, search_commands};
+use crate::cli::past::printable;
+use crate::output::{bytes, pairs, seconds, table, warning};
+use crate::restore_point;
+
+/// How many namespaces of a plan are shown to people; `--output json` has them all.
+const NAMESPACES_SHOWN: usize = 200;
+
+/// How many accounts, remarks and similar lines of a plan are shown to people.
+const LINES_SHOWN: usize = 20;
+
+impl Restore {
+    /// Which namespaces are restored, as text.
+    pub(super) fn chosen(&self) -> String {
+        let mut text = match self.ns_include.is_empty() {
+            true => "everything".to_owned(),
+            false => self.ns_include.join(", "),
+        };
+        if !self.ns_exclude.is_empty() {
+            text.push_str(&format!(" without {}", self.ns_exclude.join(", ")));
+        }
+        text
+    }
+
+    /// The plan, as text.
+    pub(super) fn plan_text(&self, plan: &RestorePlanView) -> String {
+        let mut facts = vec![("restore", of(plan)), ("at", restore_point::position_here(plan.at))];
+        if let At::WallClock(ms) = &self.at.at
+            && ms / 1000 != i64::from(plan.at.t)
+        {
+            facts.push((
+                "",
+                format!("the last change before {}", restore_point::wall_clock_here(*ms)),
+            ));
+        }
+        facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
+        facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
+        facts.extend(
+            plan.server
+                .iter()
+                .map(|server| ("server", printable(&server.to_string()))),
+        );
+        if let Some(why) = &plan.unreachable {
+            facts.push(("waits", format!("{why}; the restore begins when it answers")));
+        }
+        let search_indexes = plan
+            .search_indexes
+            .iter()
+            .map(|index| printable(&format!("{} of {}", index.name, index.namespace)));
+        facts.extend(plan.rules.iter().map(|rules| ("documents", rules.kind().to_owned())));
+        let lists = [
+            ("accounts", &plan.accounts),
+            ("search index", &search_indexes.collect()),
+            ("expires", &plan.expiring),
+            ("drops", &plan.dropped),
+            ("leaves out", &plan.lost),
+            ("leaves out", &plan.left_out),
+            ("note", &plan.remarks),
+            ("unchecked", &plan.unchecked),
+        ];
+        for (name, lines) in lists {
+            let shown = lines.iter().take(LINES_SHOWN).map(|line| (name, line.clone()));
+            facts.extend(shown);
+            if let more @ 1.. = lines.len().saturating_sub(LINES_SHOWN) {
+                facts.push((name, format!("and {more} more")));
+            }
+            if name == "expires" && !lines.is_empty() {
+                facts.push(("", "--no-expiry keeps them".to_owned()));
+            }
+        }
+        let (namespaces, rules) = (namespaces_text(plan), rules::text(plan, NAMESPACES_SHOWN));
+        let namespaces = if rules.is_empty() {
+            &namespaces
+        } else {
+            namespaces.trim_end()
+        };
+        format!("{}\n{namespaces}{rules}", pairs(&facts))
+    }
+
+    /// The destination of the data, as text.
+    fn to(&self, service: &str) -> String {
+        if let Some(path) = &self.to_dbpath {
+            return format!("the data directory {}", path.display());
+        }
+        match (&self.to_dir, &self.to_archive) {
+            (Some(path), _) => format!("the directory {}", path.display()),
+            (_, Some(path)) if path.as_os_str() == "-" => "standard output".to_owned(),
+            (_, Some(path)) => format!("the archive {}", path.display()),
+            _ => service.to_owned(),
+        }
+    }
+
+    pub(super) fn done_text(&self, done: &RestoreView, took: Duration) -> String {
+        let mut text = warning(done.plan.behind.as_ref());
+        for remark in &done.remarks {
+            text.push_str(&format!("note: {remark}\n"));
+        }
+        for left_out in &done.left_out {
+            text.push_str(&format!("left out: {left_out}\n"));
+        }
+        for command in search_commands(done) {
+            text.push_str(&format!("in mongosh: {command}\n"));
+        }
+        let chosen = match (done.left_out.is_empty(), self.chosen()) {
+            (false, all) if all == "everything" => "a part of the backup".to_owned(),
+            (true, all) if all == "everything" => {
+                let filter = done
+                    .plan
+                    .remarks
+                    .iter()
+                    .find_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
+                filter.map_or(all, |filter| filter.trim().to_owned())
+            }
+            (_, chosen) => chosen,
+        };
+        let chosen = match &done.plan.rules {
+            Some(rules) => format!("{chosen}, {},", rules.kind()),
+            None => chosen,
+        };
+        let amount = match done.documents_done {
+            // Documents in an archive are counted by the program that reads it.
+            0 if self.destination() == Destination::Archive => chosen,
+            documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),
+        };
+        let missing = match (done.left_out.as_slice(), self.destination()) {
+            ([], to) if to.is_streamed() => String::new(),
+            ([], _) => "; the target rejected nothing".to_owned(),
+            (parts, _) => {
+                let mut names: Vec<String> = parts
+                    .iter()
+                    .filter_map(|part| part.split(": ").next())
+                    .map(str::to_owned)
+                    .collect();
+                names.dedup();
+                format!("; missing or incomplete: {}", few(&names))
+            }
+        };
+        let instant = restore_point::position_here(done.plan.at);
+        let to = self.to(&done.plan.to);
+        text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
+    }
+}
+
+/// The image that the restore starts from, as text.
+fn base(plan: &RestorePlanView) -> String {
+    let one = |name: &str| match name {
+        // Such an image lies between two snapshots, and is kept for restores and restarts.
+        "waypoint" => "internal snapshot".to_owned(),
+        id => format!("snapshot {id}"),
+    };
+    // Each replica set of a sharded cluster may start from another image.
+    let bases: Vec<String> = plan.base.split(", ").map(one).collect();
+    format!("{} of {}", bases.join(" and "), restore_point::position(plan.base_at))
+}
+
+/// The oplog that is applied to that image, as text.
+fn oplog(plan: &RestorePlanView) -> String {
+    let length = u64::from(plan.at.t.saturating_sub(plan.base_at.t));
+    match plan.oplog_slices {
+        0 => "no oplog".to_owned(),
+        _ => format!("{} of oplog ({})", seconds(length), bytes(plan.oplog_bytes)),
+    }
+}
+
+fn span(took: Duration) -> String {
+    match took.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+/// The first of several names, and how many more there are.
+pub(super) fn few(names: &[String]) -> String {
+    const FEW: usize = 10;
+    let shown = names.iter().take(FEW).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(FEW) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+/// The restored namespaces, one a line.
+fn namespaces_text(plan: &RestorePlanView) -> String {
+    let rows = plan
+        .namespaces
+        .iter()
+        .take(NAMESPACES_SHOWN)
+        .map(|ns| {
+            vec![
+                ns.from.clone(),
+                ns.to.clone(),
+                match ns.is_estimate {
+                    true => format!("about {}", ns.documents),
+                    false => ns.documents.to_string(),
+                },
+                bytes(ns.bytes),
+            ]
+        })
+        .collect();
+    let namespaces = table(
+        &["in the backup", "at the target", "documents", "data"],
+        rows,
+        "No namespace is selected.",
+    );
+    let hidden = plan.namespaces.len().saturating_sub(NAMESPACES_SHOWN) as u64 + plan.namespaces_left_out;
+    match hidden {
+        0 => namespaces,
+        more => format!("{namespaces}\nand {more} namespaces more"),
+    }
+}
