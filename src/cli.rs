@@ -290,7 +290,10 @@ fn run(cli: Cli) -> Outcome {
         Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
         Command::Undo(undo) => ask(global, undo, past::undo::Undo::run),
         Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
-        Command::Restore(restore) => read(global, store, *restore, restore::Restore::run),
+        Command::Restore(restore) => match restore.end_early(global.output) {
+            Some(outcome) => outcome,
+            None => read(global, store, *restore, restore::Restore::run),
+        },
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New(new)) => new.run(global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),

@@ -3,7 +3,7 @@
 //! A server takes a directory without metadata for a new one, and starts empty. So the first file is a `storage.bson` that
 //! names an unknown storage engine, on which no server starts. The true one replaces it when every other file is durable.
 
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, DirEntry, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -12,14 +12,85 @@ use bson::rawdoc;
 use parking_lot::Mutex;
 use rayon::prelude::*;
 
+use crate::catalog::{PENDING_INDEXES, SEARCH_INDEXES};
 use crate::error::{Error, Result};
 use crate::subdirectories::Subdirectories;
 
 const STORAGE: &str = "storage.bson";
 const NEXT_STORAGE: &str = "storage.bson.new";
+/// Says what was restored. Servers ignore it.
+const STAMP: &str = "headwater-restore.json";
 
 fn marker() -> Vec<u8> {
     rawdoc! { "storage": { "engine": "unfinished restore" } }.into_bytes()
+}
+
+/// Whether a restore has marked a directory. One that was killed at once has written nothing into its only file.
+fn is_marked(directory: &Path) -> bool {
+    let is_alone =
+        || fs::read_dir(directory).is_ok_and(|mut all| all.all(|one| one.is_ok_and(|one| is_bystander(&one))));
+    fs::read(directory.join(STORAGE)).is_ok_and(|found| found == marker() || found.is_empty() && is_alone())
+}
+
+/// The root of a file system has the first, and a server that has rejected the marker leaves the last.
+fn is_bystander(entry: &DirEntry) -> bool {
+    matches!(entry.file_name().to_str(), Some("lost+found" | STORAGE | "mongod.lock"))
+}
+
+/// What an unfinished restore has written, each directory after its contents. `None` if there is anything else, such as the
+/// files of a server.
+fn leftovers(directory: &Path, is_root: bool) -> io::Result<Option<Vec<PathBuf>>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let (name, kind) = (entry.file_name().to_string_lossy().into_owned(), entry.file_type()?);
+        let is_table = name.ends_with(".wt") && !name.starts_with("WiredTiger");
+        let is_own = matches!(
+            &*name,
+            "WiredTiger" | "WiredTiger.backup" | NEXT_STORAGE | STAMP | PENDING_INDEXES | SEARCH_INDEXES
+        );
+        if is_root && is_bystander(&entry) {
+            continue;
+        } else if kind.is_dir() {
+            let Some(inner) = leftovers(&entry.path(), false)? else {
+                return Ok(None);
+            };
+            found.extend(inner);
+        } else if !(kind.is_file() && (is_table || is_own || name.starts_with(".tmp"))) {
+            return Ok(None);
+        }
+        found.push(entry.path());
+    }
+    Ok(Some(found))
+}
+
+/// What becomes of the files of an unfinished restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unfinished {
+    /// They reject the new restore.
+    Reject,
+    /// They are erased, unless that restore still runs.
+    Erase,
+}
+
+/// A directory on which a server can start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finished {
+    /// Whether a server has opened it.
+    pub is_opened: bool,
+    /// What its restore has recorded with [`Claim::stamp`].
+    pub stamp: Option<String>,
+}
+
+impl Finished {
+    /// `None` if the path is no complete data directory.
+    pub fn at(path: &Path) -> Option<Finished> {
+        let has = |name: &str| path.join(name).is_file();
+        (has("WiredTiger") && has(STORAGE) && !is_marked(path)).then(|| Finished {
+            is_opened: has("WiredTiger.turtle"),
+            stamp: fs::read_to_string(path.join(STAMP)).ok(),
+        })
+    }
 }
 
 /// A directory that is being written. If it is dropped without [`Claim::commit`], only the marker stays.
@@ -34,31 +105,36 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Checks that a path is missing, is an empty directory, or has only the marker of a restore that failed.
-    pub fn check(path: &Path) -> Result<()> {
+    /// Checks that a path is missing, is an empty directory, or has only what a failed restore may leave. Returns those files.
+    pub fn check(path: &Path, unfinished: Unfinished) -> Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(path) {
-            Err(e) if e.kind() == ErrorKind::NotFound && !path.is_symlink() => return Ok(()),
+            Err(e) if e.kind() == ErrorKind::NotFound && !path.is_symlink() => return Ok(Vec::new()),
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Err(occupied(path, "is not a directory; choose another path"));
             }
             entries => entries?,
         };
-        let is_marked = fs::read(path.join(STORAGE)).is_ok_and(|found| found == marker());
-        for entry in entries {
-            let why = match (entry?.file_name().to_str(), is_marked) {
-                // The root of a file system has the first, and a server that has rejected the marker leaves the last.
-                (Some("lost+found"), _) | (Some(STORAGE | "mongod.lock"), true) => continue,
-                (_, true) => "contains the files of an unfinished restore; if it is no longer running, delete them",
-                (_, false) => "is not empty; choose a new or empty directory",
-            };
-            return Err(occupied(path, why));
+        if !is_marked(path) {
+            for entry in entries {
+                if entry?.file_name() != "lost+found" {
+                    return Err(occupied(path, "is not empty; choose a new or empty directory"));
+                }
+            }
+            return Ok(Vec::new());
         }
-        Ok(())
+        let why = match leftovers(path, true)? {
+            Some(files) if files.is_empty() || unfinished == Unfinished::Erase => return Ok(files),
+            Some(_) => {
+                "contains the files of an unfinished restore; if it is no longer running, delete them or pass --if-empty"
+            }
+            None => "contains an unfinished restore, and files that no restore has written; move those away",
+        };
+        Err(occupied(path, why))
     }
 
     /// Creates the directory if it is missing, and marks it as unfinished.
-    pub fn take(path: &Path) -> Result<Claim> {
-        Claim::check(path)?;
+    pub fn take(path: &Path, unfinished: Unfinished) -> Result<Claim> {
+        Claim::check(path, unfinished)?;
         let path: PathBuf = std::path::absolute(path)?.components().collect();
         if let Some(parent) = path.parent().filter(|_| !path.exists()) {
             // The directory appears together with its marker, since a server would start on an empty one.
@@ -83,6 +159,17 @@ impl Claim {
                 "is being written by another restore; wait for that one",
             ));
         }
+        // Checked again under the lock: the other restore may have finished meanwhile.
+        for left in Claim::check(&path, unfinished)? {
+            if left.is_dir() {
+                fs::remove_dir(left)
+            } else {
+                fs::remove_file(left)
+            }?;
+        }
+        if marker.metadata()?.len() == 0 {
+            write_marker(&marker, &path)?;
+        }
         Ok(Claim {
             path,
             files: Mutex::default(),
@@ -103,6 +190,11 @@ impl Claim {
         let file = create(&self.path, name)?;
         self.files.lock().push(name.to_owned());
         Ok(file)
+    }
+
+    /// Records what is restored, for [`Finished::at`].
+    pub fn stamp(&self, text: &str) -> Result<()> {
+        Ok(self.create(STAMP)?.write_all(text.as_bytes())?)
     }
 
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
@@ -149,7 +241,10 @@ fn occupied(path: &Path, why: &'static str) -> Error {
 }
 
 fn mark(directory: &Path) -> io::Result<()> {
-    let mut file = create(directory, STORAGE)?;
+    write_marker(&create(directory, STORAGE)?, directory)
+}
+
+fn write_marker(mut file: &File, directory: &Path) -> io::Result<()> {
     file.write_all(&marker())?;
     file.sync_all()?;
     sync(directory)
@@ -194,16 +289,17 @@ fn sync(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use super::Unfinished::{Erase, Reject};
     use super::*;
 
     #[test]
     fn a_failed_restore_leaves_its_marker_and_can_be_repeated() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("new/data/");
-        let rejection = || Claim::take(&path).unwrap_err().to_string();
-        let first = Claim::take(&path).unwrap();
+        let rejection = || Claim::take(&path, Reject).unwrap_err().to_string();
+        let first = Claim::take(&path, Reject).unwrap();
         assert!(rejection().contains("another restore"));
-        first.create("shop/index/table").unwrap();
+        first.create("shop/index/table.wt").unwrap();
         assert!(rejection().contains("unfinished restore"));
         fs::write(path.join("theirs"), "kept").unwrap();
         assert!(first.create("theirs").is_err());
@@ -212,11 +308,38 @@ mod tests {
         fs::remove_file(path.join("theirs")).unwrap();
         assert_eq!(fs::read(path.join(STORAGE)).unwrap(), marker());
 
-        let second = Claim::take(&path).unwrap();
+        let second = Claim::take(&path, Reject).unwrap();
         second.create("table").unwrap();
         second.commit(Subdirectories::default()).unwrap();
         assert!(path.join("table").exists() && rejection().contains("not empty"));
-        assert!(Claim::check(&path.join("table")).is_err());
+        assert!(Claim::check(&path.join("table"), Reject).is_err());
+    }
+
+    #[test]
+    fn only_the_files_of_a_restore_that_has_died_are_erased() {
+        let volume = tempfile::tempdir().unwrap();
+        let (path, take) = (volume.path(), || Claim::take(volume.path(), Erase));
+        fs::create_dir_all(path.join("lost+found/found")).unwrap();
+        fs::write(path.join(STORAGE), "").unwrap();
+        let running = take().unwrap();
+        running.create("shop/1.wt").unwrap();
+        assert!(take().unwrap_err().to_string().contains("another restore"));
+        // A process that is killed removes nothing.
+        running.files.lock().clear();
+        drop(running);
+        for foreign in ["WiredTiger.turtle", "WiredTiger.wt", "shop/notes.txt"] {
+            fs::write(path.join(foreign), "kept").unwrap();
+            assert!(take().unwrap_err().to_string().contains("no restore has written"));
+            assert!(path.join("shop/1.wt").exists() && Finished::at(path).is_none());
+            fs::remove_file(path.join(foreign)).unwrap();
+        }
+        let again = take().unwrap();
+        assert!(!path.join("shop").exists() && path.join("lost+found/found").exists());
+        again.create("WiredTiger").unwrap();
+        again.stamp("this").unwrap();
+        again.commit(Subdirectories::default()).unwrap();
+        assert_eq!(Finished::at(path).unwrap().stamp.as_deref(), Some("this"));
+        assert!(take().unwrap_err().to_string().contains("not empty"));
     }
 
     #[test]
@@ -224,7 +347,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         // Only root can give it away. Anybody else stays its owner.
         _ = std::os::unix::fs::chown(parent.path(), Some(4321), Some(4321));
-        let claim = Claim::take(&parent.path().join("new/sh0")).unwrap();
+        let claim = Claim::take(&parent.path().join("new/sh0"), Reject).unwrap();
         claim.create("shop/index/table").unwrap();
         let (owner, table) = (
             |path: &Path| fs::metadata(path).unwrap().uid(),

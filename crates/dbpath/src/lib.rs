@@ -25,7 +25,7 @@ mod versions;
 mod writer;
 
 pub use catalog::{PENDING_INDEXES, SEARCH_INDEXES};
-pub use claim::Claim;
+pub use claim::{Claim, Finished, Unfinished};
 pub use definition::{Definition, derived_id};
 pub use error::Error;
 pub use index::{Doubt, foreseen_doubt};

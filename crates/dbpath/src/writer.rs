@@ -146,7 +146,11 @@ mod tests {
         }
         frames.push(stream::end());
         let directory = tempfile::tempdir()?;
-        let claims = [("rs".to_owned(), Claim::take(directory.path())?)].into();
+        let claims = [(
+            "rs".to_owned(),
+            Claim::take(directory.path(), crate::Unfinished::Reject)?,
+        )]
+        .into();
         let options = Options {
             oplog_bytes: 1 << 30,
             ..Options::default()

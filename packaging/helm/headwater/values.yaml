@@ -119,6 +119,25 @@ recovery:
   # With mode run: take the store even if the former cluster still writes to it. Otherwise the Job then fails with code 5.
   force: false
 
+# A Job for each volume claim writes a MongoDB data directory from the store. No daemon takes part.
+restore:
+  deployment: ""
+  at: ""                    # a snapshot id, a position, or a date with its time; never `latest`
+  sharded: false
+  # The new replica sets. For a sharded cluster, the keys are the names of the members in the backup, config servers included.
+  members: {}
+  #  rs0:
+  #    replicaSet: ""       # another name for the new set
+  #    hosts: [db-0.db:27017, db-1.db:27017, db-2.db:27017]
+  #    claims: [data-db-0, data-db-1, data-db-2]
+  directory: ""             # the data directory within each volume
+  args: []                  # such as [--with-users]
+  podSecurityContext: {}    # the user of your mongod, such as {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+  resources: {}             # default: those of the daemons, whose service account, variables and volumes the Jobs get too
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
 # Objects of the Prometheus Operator, which must be installed.
 prometheus:
   podMonitor: false

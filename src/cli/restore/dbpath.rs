@@ -13,7 +13,7 @@ use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, RestorePlanView, 
 use headwater_restore::dbpath::check;
 
 use super::mongod_conf::MongodConf;
-use super::receive::{Directories, failure, free_bytes};
+use super::receive::{Directories, failure, free_bytes, unfinished};
 use crate::cli::typed;
 
 /// The bounds within which MongoDB takes a twentieth of the free space for the oplog. The lower one holds for users too.
@@ -65,6 +65,9 @@ pub struct Dbpath {
     /// Start even if the data would not fit without compression
     #[arg(long)]
     skip_space_check: bool,
+    /// For Jobs and init containers: do nothing if the directory has a database, and start over after an unfinished restore
+    #[arg(long, conflicts_with = "mongod")]
+    pub if_empty: bool,
 }
 
 fn cluster_member(text: &str) -> Result<(String, String), &'static str> {
@@ -155,6 +158,22 @@ impl Dbpath {
         }
     }
 
+    /// The directories below the path of `--to-dbpath`, by the name of their replica set.
+    pub fn paths(&self, root: &Path) -> BTreeMap<String, PathBuf> {
+        match self.topology() {
+            Topology::Standalone => [(String::new(), root.to_owned())].into(),
+            Topology::ReplicaSet(set) => [(set.name, root.to_owned())].into(),
+            Topology::Cluster(cluster) => match &cluster.only {
+                Some(only) => [(cluster.set_of(only).to_owned(), root.to_owned())].into(),
+                None => cluster
+                    .hosts
+                    .keys()
+                    .map(|member| (cluster.set_of(member).to_owned(), root.join(member)))
+                    .collect(),
+            },
+        }
+    }
+
     /// The directories for the path of `--to-dbpath`, if all of them can be written.
     pub fn directories(&self, root: Option<&Path>, conf: &MongodConf) -> Outcome<Option<Directories>> {
         let root = match root {
@@ -168,23 +187,11 @@ impl Dbpath {
                 return Err(failure.help("`headwater restore --help` lists these options; omit them"));
             }
         };
-        let topology = self.topology();
-        check(&topology).map_err(|why| Failure::new(Exit::Usage, why))?;
-        let paths: BTreeMap<String, PathBuf> = match &topology {
-            Topology::Standalone => [(String::new(), root.clone())].into(),
-            Topology::ReplicaSet(set) => [(set.name.clone(), root.clone())].into(),
-            Topology::Cluster(cluster) => match &cluster.only {
-                Some(only) => [(cluster.set_of(only).to_owned(), root.clone())].into(),
-                None => cluster
-                    .hosts
-                    .keys()
-                    .map(|member| (cluster.set_of(member).to_owned(), root.join(member)))
-                    .collect(),
-            },
-        };
-        paths
-            .values()
-            .try_for_each(|path| Claim::check(path).map_err(|e| failure(path, e)))?;
+        check(&self.topology()).map_err(|why| Failure::new(Exit::Usage, why))?;
+        let paths = self.paths(&root);
+        for path in paths.values() {
+            Claim::check(path, unfinished(self.if_empty)).map_err(|e| failure(path, e))?;
+        }
         let usual = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_BYTES.0, OPLOG_BYTES.1);
         let oplog_bytes = self
             .oplog_size
@@ -203,6 +210,7 @@ impl Dbpath {
             paths,
             options,
             checks_space: !self.skip_space_check,
+            stamp: None,
         }))
     }
 }

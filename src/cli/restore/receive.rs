@@ -10,7 +10,7 @@ use bytes::Bytes;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
-use headwater_dbpath::{Claim, Error, Options, Watch, Written, servers_for};
+use headwater_dbpath::{Claim, Error, Options, Unfinished, Watch, Written, servers_for};
 use headwater_host::real::{TokioTasks, disk_space};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
 use tokio::sync::mpsc;
@@ -38,6 +38,17 @@ pub struct Directories {
     pub options: Options,
     /// Whether a lack of space rejects the restore.
     pub checks_space: bool,
+    /// With `--if-empty`: what each directory records of the request.
+    pub stamp: Option<String>,
+}
+
+/// What a restore with or without `--if-empty` does about an unfinished one.
+pub fn unfinished(if_empty: bool) -> Unfinished {
+    if if_empty {
+        Unfinished::Erase
+    } else {
+        Unfinished::Reject
+    }
 }
 
 /// The free bytes of the file system that has a path, or will have it.
@@ -99,7 +110,9 @@ impl Directories {
             return Err(Failure::new(Exit::Conflict, why).help(format!("add --ns-rename '{db}.*=restored.*'")));
         }
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
-        match self.checks_space {
+        // The files that are erased make room, and the first attempt has checked the space.
+        let is_repeated = |path: &PathBuf| Claim::check(path, Unfinished::Erase).is_ok_and(|files| !files.is_empty());
+        match self.checks_space && !self.paths.values().any(is_repeated) {
             true => check_space(&self.root, plan).map_err(|failure| failure.help(help)),
             false => Ok(()),
         }
@@ -108,10 +121,18 @@ impl Directories {
     /// Writes the directories. Servers start on them only if the service reports the restore as finished.
     pub async fn receive(self, client: &Client, started: &RestoreView) -> Outcome<(RestoreView, Vec<Written>)> {
         let Directories {
-            root, paths, options, ..
+            root,
+            paths,
+            options,
+            stamp,
+            ..
         } = self;
         let write = move |pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch| {
-            let claims = paths.into_iter().map(|(name, path)| Ok((name, Claim::take(&path)?)));
+            let claims = paths.into_iter().map(|(name, path)| {
+                let claim = Claim::take(&path, unfinished(stamp.is_some()))?;
+                stamp.iter().try_for_each(|stamp| claim.stamp(stamp))?;
+                Ok((name, claim))
+            });
             let claims = claims.collect::<Result<BTreeMap<_, _>, Error>>()?;
             Ok((headwater_dbpath::write(pieces, &claims, options, watch)?, claims))
         };

@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn a_small_index_has_the_blocks_of_a_server() {
         let directory = tempfile::tempdir().unwrap();
-        let claim = Claim::take(directory.path()).unwrap();
+        let claim = Claim::take(directory.path(), crate::Unfinished::Reject).unwrap();
         let mut table = Table::create(&claim, "index", Layout::Index { is_unique: false }).unwrap();
         for (key, value) in [("2b0204", "0008"), ("2b0404", "001001"), ("3c730004", "0018")] {
             table

@@ -13,7 +13,7 @@ annotations: {{- toYaml . | nindent 2 }}
 automountServiceAccountToken: {{ (last .).automountServiceAccountToken | default false }}
 # Kubernetes would set variables that begin with HEADWATER_, as settings do.
 enableServiceLinks: false
-securityContext: {{- toYaml (first .).Values.podSecurityContext | nindent 2 }}
+securityContext: {{- mergeOverwrite (deepCopy (first .).Values.podSecurityContext) ((last .).podSecurityContext | default dict) | toYaml | nindent 2 }}
 {{- with (first .).Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -52,7 +52,11 @@ topologySpreadConstraints:
 {{- /* Daemons and the recovery Job have the same directory, settings and volumes. */ -}}
 {{- define "headwater.nodeArgs" -}}
 - --dir=/var/lib/headwater/node
-- --config={{ ternary "/etc/headwater" "/run/headwater/config" .Values.settingsFromSecret }}/daemon.yaml
+- --config={{ include "headwater.settingsFile" . }}
+{{- end }}
+
+{{- define "headwater.settingsFile" -}}
+{{ ternary "/etc/headwater" "/run/headwater/config" .Values.settingsFromSecret }}/daemon.yaml
 {{- end }}
 
 {{- define "headwater.nodeMounts" -}}

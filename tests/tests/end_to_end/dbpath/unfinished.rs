@@ -101,6 +101,59 @@ async fn no_server_starts_after_a_kill_or_a_failed_write(release: &str) -> Resul
 on_every_release!(no_server_starts_after_a_kill_or_a_failed_write);
 
 #[tokio::test(flavor = "multi_thread")]
+async fn if_empty_ends_with_the_right_directory_however_often_it_runs() -> Result<()> {
+    let release = xtask::mongod::default_release();
+    let mut case = source(&release).await?;
+    let (at, other, folder) = (
+        case.stored().await?,
+        case.stored().await?,
+        case.env.new_folder("volume")?,
+    );
+    fs::create_dir_all(folder.join("data/lost+found"))?;
+    let limited = async |headwater: &Headwater, at: &str, limit: &str| {
+        let restore = format!(
+            "headwater restore default --at {at} --if-empty --to-dbpath {}/data",
+            folder.display()
+        );
+        let line = format!("/bin/sh -c 'ulimit -c 0; ulimit -f {limit}; exec {restore}'");
+        Headwater::end(pasted(headwater, &release, &line)?).await
+    };
+    says(
+        &limited(&case.headwater, "latest", "unlimited").await?,
+        2,
+        &["fixed point in time"],
+    )?;
+    for blocks in ["0", "20"] {
+        says(&limited(&case.headwater, &at, blocks).await?, -1, &[])?;
+    }
+    no_server_starts(&case, &folder).await?;
+    says(
+        &limited(&case.headwater, &at, "unlimited").await?,
+        0,
+        &["Restored 60000 documents"],
+    )?;
+    case.headwater.daemon()?.stop().await?;
+    says(
+        &limited(&case.headwater, &at, "unlimited").await?,
+        0,
+        &["Nothing was restored"],
+    )?;
+    says(
+        &limited(&case.headwater, &other, "unlimited").await?,
+        5,
+        &["another point in time"],
+    )?;
+    let mongod = Mongod::start(server(&release).mongod, folder.clone()).await?;
+    says(
+        &limited(&case.headwater, &other, "unlimited").await?,
+        0,
+        &["not from this restore"],
+    )?;
+    assert_eq!(count(mongod.client(), "shop", "orders").await?, 60_000);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, to mount a small file system"]
 async fn a_small_disk_is_rejected_first_and_leaves_no_server_when_it_fills() -> Result<()> {
     let case = source(&xtask::mongod::default_release()).await?;

@@ -2,13 +2,14 @@
 
 mod control_plane;
 mod pods;
+mod restore;
 
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use bson::doc;
 use headwater_tests::ports::free_port;
-use headwater_tests::verification::{comes_back, set_of, until_complete, until_stored};
+use headwater_tests::verification::{comes_back, set_of, until_stored};
 use headwater_tests::{Headwater, Process, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, until};
 use serde_json::{Value, json};
 
@@ -86,9 +87,12 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
     let guide = read("docs/guides/kubernetes.md")?;
     let example = guide.split("```").find_map(|block| block.strip_prefix("yaml"));
     plane.write("guide.yaml", example.context("the guide has no values")?)?;
+    let example = guide.split("```").filter_map(|block| block.strip_prefix("yaml")).nth(1);
+    plane.write("restore.yaml", example.context("the guide has no restore")?)?;
     plane.helm("lint", "--strict -f values.yaml").await?;
     for values in [
         "guide.yaml",
+        "guide.yaml -f restore.yaml -s templates/settings.yaml -s templates/restore.yaml",
         "values.yaml --set recovery.mode=drill",
         "values.yaml --set recovery.mode=run",
     ] {
@@ -151,6 +155,9 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
         ("deployments.shop.retention.dayly=3", "dayly"),
         ("daemons.replicas=2", "replicas"),
         ("settingsFromSecret=true", "would ignore"),
+        ("restore.at=latest -f restore.yaml", "fixed point in time"),
+        ("restore.sharded=false -f restore.yaml", "restore.sharded=true"),
+        ("restore.members.sh1.claims[0]=data-cfg-0 -f restore.yaml", "twice"),
     ] {
         let rendered = plane
             .helm("template prod", &format!("-f guide.yaml --set {wrong}"))
@@ -170,19 +177,37 @@ async fn secret(plane: &ControlPlane, name: &str, data: Value) -> Result<()> {
 }
 
 /// The values end with a line feed, as those of `echo` do.
-fn source_secret(source: &ReplicaSet, password: &str) -> Value {
-    json!({ "uri": source.uri(), "user": "backup\n", "password": format!("{password}\n") })
+fn source_secret(uri: &str, password: &str) -> Value {
+    json!({ "uri": uri, "user": "backup\n", "password": format!("{password}\n") })
 }
 
 /// A control plane with the Secrets and the claim that `values.yaml` names, and a source.
 async fn prepared(env: &TestEnvironment) -> Result<(ControlPlane, ReplicaSet)> {
-    let mut plane = control_plane(env).await?;
-    plane.start_controllers()?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
     filler_data::fill(source.client(), 40, 1000).await?;
+    create_user(source.client()).await?;
+    Ok((prepared_for(env, &source.uri()).await?, source))
+}
+
+async fn create_user(client: &mongodb::Client) -> Result<()> {
     let login = doc! { "createUser": "backup", "pwd": SECRET, "roles": ["backup", "clusterMonitor"] };
-    source.client().database("admin").run_command(login).await?;
-    secret(&plane, "source", source_secret(&source, SECRET)).await?;
+    client.database("admin").run_command(login).await?;
+    Ok(())
+}
+
+async fn create_claim(plane: &ControlPlane, name: &str) -> Result<()> {
+    let claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": name },
+        "spec": { "accessModes": ["ReadWriteMany"], "resources": { "requests": { "storage": "1Gi" } } },
+    });
+    plane.write("claim.json", claim)?;
+    plane.kubectl("create -f claim.json").await.map(drop)
+}
+
+async fn prepared_for(env: &TestEnvironment, uri: &str) -> Result<ControlPlane> {
+    let mut plane = control_plane(env).await?;
+    plane.start_controllers()?;
+    secret(&plane, "source", source_secret(uri, SECRET)).await?;
     let program = env.headwater()?;
     let new_key = async |kind: &str| program.json(&["key", "new", "--kind", kind]).await;
     let admin = new_key("api").await?;
@@ -204,13 +229,8 @@ async fn prepared(env: &TestEnvironment) -> Result<(ControlPlane, ReplicaSet)> {
     plane
         .kubectl("create secret generic tls --from-file=tls.crt=server.pem,tls.key=server.key,ca.crt=ca.pem")
         .await?;
-    let claim = json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": "backups" },
-        "spec": { "accessModes": ["ReadWriteMany"], "resources": { "requests": { "storage": "1Gi" } } },
-    });
-    plane.write("claim.json", claim)?;
-    plane.kubectl("create -f claim.json").await?;
-    Ok((plane, source))
+    create_claim(&plane, "backups").await?;
+    Ok(plane)
 }
 
 fn node<'a>(plane: &'a ControlPlane, program: &'a Headwater) -> Result<Node<'a>> {
@@ -231,7 +251,8 @@ async fn bring_up(env: &TestEnvironment, node: &Node<'_>) -> Result<(Headwater, 
     let admin = node.plane.directory.join("admin.key").display().to_string();
     let user = pods[0].enter(env.headwater()?).with_env("HEADWATER_KEY_FILE", &admin);
     until("the supplied key", || async { Ok(user.json(&["status"]).await.ok()) }).await?;
-    until_complete(&user).await?;
+    let take = ["snapshot", "take", "default", "--wait"];
+    until("a snapshot", || async { Ok(user.json(&take).await.ok()) }).await?;
     for (pod, process) in pods.iter().zip(&mut running) {
         ensure!(process.ended()?.is_none(), "a pod has ended");
         node.report_ready(pod).await?;
@@ -280,7 +301,7 @@ async fn a_release_backs_up_and_is_recovered_after_the_loss_of_its_volumes() -> 
     let password = format!("{SECRET}@2");
     let rotate = doc! { "updateUser": "backup", "pwd": &password };
     source.client().database("admin").run_command(rotate).await?;
-    secret(&plane, "source", source_secret(&source, &password)).await?;
+    secret(&plane, "source", source_secret(&source.uri(), &password)).await?;
     node.pods("watch", 1).await?;
     let is_back = |schedule: &Value| (schedule["daily_snapshot_retention_days"] == 14).then_some(());
     user.until("the former retention", &["schedule", "show"], is_back)

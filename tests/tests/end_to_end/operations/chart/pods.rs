@@ -39,7 +39,8 @@ impl Node<'_> {
     /// Waits until the controllers have created `count` pods of a component, and mounts their volumes. Called again, it
     /// updates their files, as a kubelet does.
     pub async fn pods(&self, component: &str, count: usize) -> Result<Vec<Pod>> {
-        let selection = format!("pods -l app.kubernetes.io/component={component}");
+        let selection =
+            format!("pods -l app.kubernetes.io/component={component} --field-selector=status.phase!=Failed");
         let list = until(&selection, || async {
             Ok(Some(self.plane.get(&selection).await?).filter(|list| items(&list["items"]).len() == count))
         })
@@ -53,10 +54,25 @@ impl Node<'_> {
 
     /// Runs the pod of a Job, which must succeed, and returns its output.
     pub async fn job(&self, component: &str) -> Result<String> {
-        let pod = self.pods(component, 1).await?.remove(0);
+        self.run(&self.pods(component, 1).await?.remove(0)).await
+    }
+
+    /// The same for one of several pods.
+    pub async fn run(&self, pod: &Pod) -> Result<String> {
         let output = pod.exec(&pod.arguments).await?;
-        self.report(&pod, json!({ "phase": "Succeeded" })).await?;
+        self.report(pod, json!({ "phase": "Succeeded" })).await?;
         Ok(output)
+    }
+
+    /// Runs a pod until a write kills it, and reports that.
+    pub async fn kill_at_a_write(&self, pod: &Pod) -> Result<()> {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "ulimit -c 0; ulimit -f 4; exec \"$0\" \"$@\""]);
+        command.arg(&pod.binary).args(&pod.arguments);
+        command.env_clear().envs(pod.variables.iter().cloned());
+        let ended = Headwater::end(command).await?;
+        ensure!(ended.code == -1, "{ended:?}");
+        self.report(pod, json!({ "phase": "Failed" })).await
     }
 
     /// Reports that a pod is ready, as a kubelet does.
@@ -168,6 +184,12 @@ impl Node<'_> {
 impl Pod {
     pub fn start(&self) -> Result<Process> {
         Process::start("a pod", &mut self.command(&self.arguments))
+    }
+
+    /// Its argument that begins so.
+    pub fn argument(&self, start: &str) -> Result<String> {
+        let found = self.arguments.iter().find(|argument| argument.starts_with(start));
+        found.cloned().with_context(|| format!("{} has no {start}", self.name))
     }
 
     /// Runs a command as `kubectl exec` does. It must succeed.

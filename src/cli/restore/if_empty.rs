@@ -1,0 +1,147 @@
+//! `restore --to-dbpath --if-empty`: a command that can run any number of times, as a Job or an init container does.
+//!
+//! It decides before it opens the store, so a pod still starts when that is down, or when the point in time has long expired.
+
+use std::path::{Path, PathBuf};
+
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_dbpath::{Finished, PENDING_INDEXES, SEARCH_INDEXES};
+use headwater_protocol::admin::{At, RestoreRequest};
+use jiff::{SignedDuration, Zoned};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::cli::past::quoted;
+
+/// A point in time as it was typed.
+#[derive(Clone, Debug)]
+pub struct TypedAt {
+    pub at: At,
+    /// Whether the text means the same whenever it is read.
+    pub is_fixed: bool,
+}
+
+impl TypedAt {
+    pub fn parse(text: &str, now: &Zoned) -> Result<TypedAt, String> {
+        let (at, later) = (
+            crate::at::parse(text, now)?,
+            now.saturating_add(SignedDuration::from_hours(400 * 24)),
+        );
+        let is_fixed = at != At::Latest && crate::at::parse(text, &later).is_ok_and(|then| then == at);
+        Ok(TypedAt { at, is_fixed })
+    }
+
+    /// Rejects one that members, or attempts, would each understand differently.
+    pub fn require_fixed(&self) -> Outcome {
+        if self.is_fixed {
+            return Ok(());
+        }
+        let failure = Failure::new(
+            Exit::Usage,
+            "--if-empty needs a fixed point in time, so that all members get the same data",
+        );
+        Err(failure.help("pass a snapshot id, a position or a date with its time; `headwater timeline` shows them"))
+    }
+}
+
+/// What a directory records of its request: all that decides its documents, and no secret.
+pub fn stamp(deployment: Option<&str>, request: &RestoreRequest) -> String {
+    let rules = request.rules.as_ref().map(headwater_restore::rules::digest);
+    let request = RestoreRequest {
+        rules: None,
+        ..request.clone()
+    };
+    json!({ "deployment": deployment, "request": request, "rules": rules }).to_string()
+}
+
+/// The result of a command that has nothing to do.
+#[derive(Debug, Serialize)]
+pub struct NothingToDo {
+    skipped: Vec<PathBuf>,
+    warnings: Vec<String>,
+}
+
+impl NothingToDo {
+    /// `None` if the directories are still to be written.
+    pub fn of(paths: Vec<PathBuf>, stamp: &str) -> Outcome<Option<NothingToDo>> {
+        let found = Vec::from_iter(paths.iter().filter_map(|path| Some((path, Finished::at(path)?))));
+        let Some((first, _)) = found.first() else {
+            return Ok(None);
+        };
+        if found.len() < paths.len() {
+            let failure = Failure::new(
+                Exit::Conflict,
+                format!("only some directories are complete, such as {}", first.display()),
+            );
+            return Err(failure.help("write each of the others with --only-member"));
+        }
+        let mut warnings = Vec::new();
+        for (path, finished) in &found {
+            let shown = path.display();
+            match (&finished.stamp, finished.is_opened) {
+                (Some(own), true) if own == stamp => {}
+                (Some(own), false) if own == stamp => warnings.extend(unbuilt(path)),
+                (_, true) => warnings.push(format!("{shown} has a database that is not from this restore")),
+                (None, false) => warnings.push(format!(
+                    "{shown} was restored without --if-empty, so its point in time is unchecked"
+                )),
+                // Members of different points in time would start, and disagree without an error.
+                (Some(_), false) => {
+                    let why =
+                        format!("{shown} has the finished restore of another point in time, or with other options");
+                    return Err(Failure::new(Exit::Conflict, why)
+                        .help("no server has opened it; empty it, or restore elsewhere"));
+                }
+            }
+        }
+        Ok(Some(NothingToDo {
+            skipped: paths,
+            warnings,
+        }))
+    }
+
+    pub fn text(&self) -> String {
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}\n"));
+        let paths = Vec::from_iter(self.skipped.iter().map(|path| path.display().to_string())).join(", ");
+        format!(
+            "{}Nothing was restored, since {paths} has a database already.",
+            String::from_iter(warnings)
+        )
+    }
+}
+
+/// What the first run has said of a directory that still lacks indexes.
+fn unbuilt(path: &Path) -> Option<String> {
+    let lacks_any = [PENDING_INDEXES, SEARCH_INDEXES]
+        .iter()
+        .any(|name| path.join(name).exists());
+    let path = quoted(&path.to_string_lossy());
+    lacks_any.then(|| format!("some indexes need a server; once it runs: headwater build-indexes {path} --to-uri URI"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_in_time_is_fixed_only_if_it_never_moves() {
+        let now: Zoned = "2026-11-22T16:00[UTC]".parse().unwrap();
+        for (texts, is_fixed) in [
+            (["latest", "-15m", "15:25", "yesterday 15:00"], false),
+            (
+                [
+                    "2026-11-22 10:33",
+                    "2026-11-22T10:33:11Z",
+                    "1795343591,42",
+                    "snapshot:20261122T103311Z-ab12",
+                ],
+                true,
+            ),
+        ] {
+            for text in texts {
+                assert_eq!(TypedAt::parse(text, &now).unwrap().is_fixed, is_fixed, "{text}");
+            }
+        }
+    }
+}

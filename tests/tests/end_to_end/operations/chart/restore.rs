@@ -1,0 +1,74 @@
+//! The Jobs of the chart restore a sharded cluster into volumes.
+
+use headwater_tests::Cluster;
+use mongodb::Client;
+
+use super::*;
+use crate::dbpath::replicated::{Started, address, text};
+use crate::dbpath::shop::commands;
+use crate::setup::case::{count, fill, server};
+
+const RELEASE: &str = "8.0";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts a control plane, six pods and two sharded clusters"]
+async fn jobs_restore_a_sharded_cluster_although_one_is_killed() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let cluster = Cluster::start_with(&env, 2, server(RELEASE)).await?;
+    let client = Client::with_uri_str(cluster.uri()).await?;
+    commands(
+        &client,
+        "admin",
+        "{shardCollection: 'shop.orders', key: {_id: 'hashed'}}",
+    )
+    .await?;
+    fill(&client, "orders", 0..5000).await?;
+    for client in cluster.shards().map(ReplicaSet::client).chain([&client]) {
+        create_user(client).await?;
+    }
+    let (plane, program) = (prepared_for(&env, &cluster.uri()).await?, env.headwater()?);
+    let node = node(&plane, &program)?;
+    let install = plane.helm("install prod", "-f values.yaml --wait --wait-for-jobs --timeout=1h");
+    let (_, (user, running)) = tokio::try_join!(install, bring_up(&env, &node))?;
+    let snapshot = user.json(&["snapshot", "take", "default", "--wait"]).await?;
+    let (at, store) = (text(&snapshot, "/id")?, node.pods("daemon", 3).await?.remove(0));
+    let list = ["snapshot", "list", "default", &store.argument("--config=")?];
+    until("the snapshot in the catalog", || async {
+        Ok(store.exec(&list).await.ok().filter(|listed| listed.contains(at)))
+    })
+    .await?;
+    drop((running, cluster));
+
+    let (hosts, mut members) = ([address()?, address()?, address()?], json!({}));
+    for (name, host) in ["cfg", "sh0", "sh1"].into_iter().zip(&hosts) {
+        members[name] = json!({ "hosts": [host], "claims": [format!("data-{name}-0")] });
+        create_claim(&plane, &format!("data-{name}-0")).await?;
+    }
+    let restore = json!({ "deployment": "default", "at": at, "sharded": true, "members": members });
+    plane.write("restore.yaml", json!({ "restore": restore }))?;
+    let jobs = "-f values.yaml -f restore.yaml -s templates/settings.yaml -s templates/restore.yaml";
+    plane.write("all.yaml", plane.helm("template prod", jobs).await?)?;
+    plane.kubectl("apply -f all.yaml").await?;
+    node.kill_at_a_write(&node.pods("restore", 3).await?[1]).await?;
+    let (mut servers, mut done) = (Vec::new(), Vec::new());
+    for pod in node.pods("restore", 3).await? {
+        let output = node.run(&pod).await?;
+        let start = output
+            .lines()
+            .find_map(|line| line[line.find("mongod --")?..].split("  #").next());
+        servers.push(Started::new(&program, RELEASE, start.with_context(|| output.clone())?)?);
+        done.push(pod);
+    }
+    // A shard waits for the config servers.
+    for (server, pod) in servers.iter_mut().zip(&done) {
+        server.until_ready().await?;
+        ensure!(node.run(pod).await?.starts_with("Nothing was restored"));
+    }
+    plane
+        .kubectl("wait --for=condition=complete --timeout=-1s job -l app.kubernetes.io/component=restore")
+        .await?;
+    let mongos = format!("mongos --configdb cfg/{} --port {}", hosts[0], free_port()?);
+    let mut mongos = Started::new(&program, RELEASE, &mongos)?;
+    assert_eq!(count(&mongos.client().await?, "shop", "orders").await?, 5000);
+    Ok(())
+}
