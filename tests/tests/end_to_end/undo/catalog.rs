@@ -3,6 +3,8 @@
 use headwater_tests::{Scope, contents};
 
 use super::*;
+use crate::dbpath::shop::commands;
+use crate::setup::case::{Case, login};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drops_and_renames_are_taken_back() -> Result<()> {
@@ -19,6 +21,7 @@ async fn drops_and_renames_are_taken_back() -> Result<()> {
         later_writes_stay_under_their_name(&site).await,
         documents_older_than_their_validator_return(&site).await,
         undos_add_up(&site).await,
+        a_dropped_user_gets_advice_that_works(&site, &env).await,
     ];
     ensure!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
 
@@ -165,6 +168,56 @@ async fn documents_older_than_their_validator_return(site: &Site<'_>) -> Result<
     site.run("valid", command.trim_end_matches(')')).await?;
     ensure!(conflicts(&site.undo(&mistake).await?) == json!([]));
     Ok(())
+}
+
+async fn a_dropped_user_gets_advice_that_works(site: &Site<'_>, env: &TestEnvironment) -> Result<()> {
+    site.run("staff", "{createUser: 'ann', pwd: 'x', roles: []}").await?;
+    let search = site.mistake("staff", "{dropUser: 'ann'}").await?;
+    let since = search.split(" --until").next().unwrap_or_default();
+    let report = site
+        .undo(&site.advised(&format!("{since} --ns admin.*")).await?)
+        .await?;
+    let advice = report["conflict_list"][0]["detail"].as_str().unwrap_or_default();
+    let command = advice
+        .split('`')
+        .nth(1)
+        .and_then(|line| line.strip_prefix("headwater "));
+    let dump = env.new_folder("users")?.join("dump");
+    text(
+        site.headwater,
+        &command
+            .with_context(|| report.to_string())?
+            .replace("./dump", &dump.to_string_lossy()),
+    )
+    .await?;
+    let users = std::fs::read(dump.join("admin/system.users.bson"))?;
+    ensure!(String::from_utf8_lossy(&users).contains("staff.ann"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_cannot_bypass_a_validator_is_told_the_right() -> Result<()> {
+    let case = Case::new().await?;
+    let (source, root) = case.guarded_set().await?;
+    let valid =
+        "{createUser: 'writer', pwd: 'x', roles: ['readWrite']}, {insert: 'c', documents: [{_id: 1}, {_id: 2, n: 1}]},
+        {collMod: 'c', validator: {n: 1}, validationLevel: 'moderate'}";
+    commands(&root, "valid", valid).await?;
+    case.protect_at(&login(source.member(0), "admin", "root")).await?;
+    let site = Site {
+        headwater: &case.headwater,
+        client: root,
+        uri: login(source.member(0), "valid", "writer"),
+        is_cluster: false,
+        sets: Vec::new(),
+    };
+    let mistake = site
+        .mistake("valid", "{delete: 'c', deletes: [{q: {}, limit: 0}]}")
+        .await?;
+    let report = site.undo(&mistake).await?;
+    ensure!(conflicts(&report) == json!([["1", "rejected"]]), "{report}");
+    ensure!(report.to_string().contains("bypassDocumentValidation"), "{report}");
+    site.has("valid.c", "{_id:2,n:1}").await
 }
 
 /// The latest mistake is taken back first.

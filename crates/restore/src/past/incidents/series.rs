@@ -167,7 +167,11 @@ pub(super) fn episodes(kind: &Kind, series: &[Span], [begin, end]: [Ts; 2]) -> V
     let peak = rates.get(rates.len() / 4).map_or(0, |usual| usual * PEAK_FACTOR);
     // Applications insert in the order of `_id` too.
     let can_be_statement = kind.operation != Operation::Insert;
-    let slow = if can_be_statement { slow_seconds(series, peak, begin) } else { Vec::new() };
+    let slow = if can_be_statement {
+        slow_seconds(series, peak, begin)
+    } else {
+        Vec::new()
+    };
     let episode = |parts: Vec<Range<usize>>, is_peak| Episode {
         total: Span::sum(parts.iter().flat_map(|part| &series[part.clone()])),
         parts,

@@ -198,11 +198,19 @@ impl<'a> Leftovers<'a> {
         let (observed, mut excess) = (first.saturating_sub(self.begin.seconds()).max(1), 0);
         for (number, rule) in id.rules.iter().enumerate().filter(|(_, rule)| rule.is_mixed) {
             // A change was counted for the first of the rules that differ only in their time.
-            let counted = id.rules.iter().position(|other| other.has_pattern_of(rule)).unwrap_or(number);
+            let counted = id
+                .rules
+                .iter()
+                .position(|other| other.has_pattern_of(rule))
+                .unwrap_or(number);
             let [since, until] = id.bounds(rule);
             let seconds = u64::from(until.seconds().saturating_sub(since.seconds()) + 1);
             findings.uncertain += (self.ordinary_in(counted, 0, first) * seconds).div_ceil(observed.into());
-            excess += if counted == number { self.excess(number, [first, last]) } else { 0 };
+            excess += if counted == number {
+                self.excess(number, [first, last])
+            } else {
+                0
+            };
         }
         if excess > 0 {
             findings.left.push(format!(
@@ -214,20 +222,30 @@ impl<'a> Leftovers<'a> {
 
     /// The changes outside the incident that fit a rule, between two seconds and in both.
     fn ordinary_in(&self, rule: usize, first: u32, last: u32) -> u64 {
-        let counts = self.ordinary.range((rule, first)..(rule, last.saturating_add(1).max(first)));
+        let counts = self
+            .ordinary
+            .range((rule, first)..(rule, last.saturating_add(1).max(first)));
         counts.map(|(_, count)| count).sum()
     }
 
     /// How many more changes of a rule adjoin the incident than the traffic explains; 0 within its fluctuation.
     fn excess(&self, rule: usize, [first, last]: [u32; 2]) -> u64 {
-        let rate = |from: u32, to: u32| self.ordinary_in(rule, from, to) as f64 / f64::from(to.saturating_sub(from) + 1);
+        let rate =
+            |from: u32, to: u32| self.ordinary_in(rule, from, to) as f64 / f64::from(to.saturating_sub(from) + 1);
         let (begin, after) = (self.begin.seconds(), self.end.saturating_sub(last));
         let early = rate(begin, begin + (first.saturating_sub(begin) / 4).min(FLANK_SECONDS));
         let late = rate(self.end - (after / 4).min(FLANK_SECONDS), self.end);
-        let (from, to) = (first.saturating_sub(FLANK_SECONDS).max(begin), last + after.min(FLANK_SECONDS));
+        let (from, to) = (
+            first.saturating_sub(FLANK_SECONDS).max(begin),
+            last + after.min(FLANK_SECONDS),
+        );
         let usual = early.max(late) * f64::from(first.saturating_sub(from) + to - last);
         let excess = self.ordinary_in(rule, from, to) as f64 - usual;
-        if excess > MASS as f64 + 4.0 * usual.sqrt() + usual / 2.0 { excess as u64 } else { 0 }
+        if excess > MASS as f64 + 4.0 * usual.sqrt() + usual / 2.0 {
+            excess as u64
+        } else {
+            0
+        }
     }
 
     /// Warnings of changes that one statement can have made together with selected ones.

@@ -216,7 +216,10 @@ fn score(histories: &[i64]) {
                 findings.left.is_empty() && damaged >= lost + MASS as usize,
                 "the plan does not say what is left",
             ),
-            (damaged == 0 && !findings.left.is_empty(), "the plan names damage that does not exist"),
+            (
+                damaged == 0 && !findings.left.is_empty(),
+                "the plan names damage that does not exist",
+            ),
             (
                 !again.iter().any(|one| one.state == IncidentState::Undone),
                 "it is not marked as undone",
