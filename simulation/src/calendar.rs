@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use headwater_cluster::{State, codec};
 use headwater_model::{DeploymentName, NamespaceFilter, SnapshotId, Ts};
 use headwater_protocol::admin::{At, SnapshotView, Timeline};
 use headwater_protocol::integrity::{CheckRequest, CheckState};
@@ -15,6 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngCore};
 use tokio::time::sleep;
 
+use crate::costs::{self, Costs};
 use crate::mongo::set;
 use crate::names::deployment;
 use crate::oracle::Violation;
@@ -71,6 +73,7 @@ struct Calendar<'a> {
     rng: StdRng,
     promises: Promises,
     began_s: u32,
+    aim: Aim,
 }
 
 fn now_s() -> u32 {
@@ -82,8 +85,17 @@ fn has_point(timeline: &Timeline, at: Ts) -> bool {
     ranges.any(|range| Ts::from(range.range.from) <= at && at <= Ts::from(range.range.to))
 }
 
+/// What a drill judges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aim {
+    /// The promises, with the default retention.
+    Promises,
+    /// The [`costs`] of each month, with a retention of three months. No snapshot is kept for longer.
+    Costs,
+}
+
 /// Runs the drill for so many days.
-pub async fn drill(world: &Rc<World>, days: u32) -> Result<(), Violation> {
+pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violation> {
     store_drill::protect(world).await?;
     world.parts.copy.iter().for_each(Store::heal);
     sleep(HALF).await;
@@ -98,8 +110,19 @@ pub async fn drill(world: &Rc<World>, days: u32) -> Result<(), Violation> {
             snapshots: BTreeMap::new(),
         },
         began_s: now_s(),
+        aim,
     };
-    let mut events = Vec::new();
+    let (mut events, mut months) = (Vec::new(), Vec::new());
+    if aim == Aim::Costs {
+        let change = ScheduleChange {
+            monthly_snapshot_retention_months: Some(3),
+            ..ScheduleChange::default()
+        };
+        calendar
+            .order(UserRequest::Schedule(calendar.name.clone(), change))
+            .await?;
+        world.parts.oracle.store().take_costs();
+    }
     for day in 1..=days {
         if events.is_empty() {
             events.extend(0..EVENTS);
@@ -112,12 +135,18 @@ pub async fn drill(world: &Rc<World>, days: u32) -> Result<(), Violation> {
         sleep(HALF).await;
         calendar.finish_snapshots().await?;
         calendar.judge_daemons().await?;
-        if day % 5 == 0 {
-            calendar.judge_stores().await?;
+        match aim {
+            Aim::Promises if day % 5 == 0 => calendar.judge_stores().await?,
+            Aim::Costs if day % 30 == 0 => {
+                let month = calendar.take_costs()?;
+                months.push(month);
+                println!("month {}: {}", months.len(), month.text());
+            }
+            _ => {}
         }
         world.parts.oracle.violation().map_or(Ok(()), Err)?;
     }
-    Ok(())
+    costs::judge(&months).map_err(failed)
 }
 
 impl Calendar<'_> {
@@ -130,6 +159,20 @@ impl Calendar<'_> {
             sleep(Duration::from_secs(1)).await;
         }
         Err(failed(format!("no daemon has granted {request:?}")))
+    }
+
+    fn take_costs(&self) -> Result<Costs, Violation> {
+        // These lists take years to reach their limits, which another oracle judges.
+        let state = State {
+            audit: Default::default(),
+            restores: Default::default(),
+            alerts: Default::default(),
+            ..self.world.parts.oracle.last_state()
+        };
+        Ok(Costs {
+            state: codec::encode(&state).map_err(failed)?.len() as u64,
+            ..self.world.parts.oracle.store().take_costs()
+        })
     }
 
     async fn timeline(&self) -> Result<Timeline, Violation> {
@@ -172,7 +215,7 @@ impl Calendar<'_> {
                 self.promises.window_h = hours;
             }
             2 => self.change_filter().await?,
-            3 | 4 => self.promise_snapshot(event == 3).await?,
+            3 | 4 => self.promise_snapshot(event == 3 && self.aim == Aim::Promises).await?,
             5 => self.delete_snapshot().await?,
             6 => {
                 self.copy.set_hanging(true);
@@ -329,7 +372,9 @@ impl Calendar<'_> {
         let timeline = self.timeline().await?;
         self.promises.end_outdated();
         self.require_promises("the cluster", &timeline)?;
-        self.require_tiers(&timeline)?;
+        if self.aim == Aim::Promises {
+            self.require_tiers(&timeline)?;
+        }
         // A copy has it too by the time that it is asked.
         let copied = copy::shown(self.world).await.pop().and_then(|set| set.restorable_to);
         let point = copied.map(Ts::from).filter(|at| has_point(&timeline, *at));

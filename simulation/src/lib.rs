@@ -26,6 +26,7 @@ pub mod calendar;
 pub mod chaos;
 pub mod cluster_restores;
 pub mod copy;
+mod costs;
 pub mod daemon;
 pub mod disk;
 pub mod divergence;

@@ -100,6 +100,9 @@ struct Flags {
     /// So many days pass, each with a resync, a change of settings, damage or a failover
     #[arg(long, group = "story")]
     days: Option<u32>,
+    /// The same in a versioned bucket, with a retention of three months. It prints the costs of each month, which must not grow
+    #[arg(long, group = "story", value_name = "DAYS")]
+    costs: Option<u32>,
 }
 
 fn range(text: &str) -> Result<Range<u64>, &'static str> {
@@ -155,6 +158,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.failover, Drill::Failover),
         (flags.set_back, Drill::SetBack),
         (flags.days.is_some(), Drill::Days(flags.days.unwrap_or_default())),
+        (flags.costs.is_some(), Drill::Costs(flags.costs.unwrap_or_default())),
     ];
     Arguments {
         from: seeds.start,
@@ -195,6 +199,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::Failover) => " --failover",
         Some(Drill::SetBack) => " --set-back",
         Some(Drill::Days(days)) => &format!(" --days {days}"),
+        Some(Drill::Costs(days)) => &format!(" --costs {days}"),
         None => "",
     };
     let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));

@@ -68,6 +68,8 @@ pub enum Drill {
     SetBack,
     /// So many days of [`calendar`].
     Days(u32),
+    /// The same, and no cost may grow.
+    Costs(u32),
 }
 
 /// The result of a run.
@@ -174,7 +176,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
-        Some(Drill::Days(_)) => calendar::adapt(&mut draw),
+        Some(Drill::Days(_) | Drill::Costs(_)) => calendar::adapt(&mut draw),
         None => {}
     }
     if options.print {
@@ -196,7 +198,8 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
         Some(Drill::Failover) => failover::drill(&world).await,
         Some(Drill::SetBack) => set_back::drill(&world).await,
-        Some(Drill::Days(days)) => calendar::drill(&world, days).await,
+        Some(Drill::Days(days)) => calendar::drill(&world, days, calendar::Aim::Promises).await,
+        Some(Drill::Costs(days)) => calendar::drill(&world, days, calendar::Aim::Costs).await,
         None => phases(&world).await,
     };
     let violation = world.parts.oracle.violation().or(outcome.err());

@@ -12,12 +12,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use headwater_store::backend::memory::MemoryObjects;
-use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
+use crate::costs::{Costs, Meter};
 use crate::mutants::{self, Mutant};
 use crate::process::KillSwitch;
 use crate::{time, trace};
@@ -78,6 +79,8 @@ struct StoreFaults {
     shared_epoch: Option<String>,
     /// The original bytes of objects in which a bit flipped.
     rotten: Vec<Bytes>,
+    /// With this, the store is a versioned bucket.
+    meter: Option<Meter>,
 }
 
 /// The store. Clones share their state.
@@ -124,6 +127,7 @@ impl Store {
                 writers: BTreeMap::new(),
                 shared_epoch: None,
                 rotten: Vec::new(),
+                meter: None,
             })),
         }
     }
@@ -152,6 +156,15 @@ impl Store {
             self.objects.put(key, bytes.clone()).await?;
         }
         Ok(())
+    }
+
+    /// The costs since the last call. From the first one on, the store is a versioned bucket.
+    pub fn take_costs(&self) -> Costs {
+        std::mem::take(&mut self.lock().meter.get_or_insert_default().costs)
+    }
+
+    fn count(&self, count: impl FnOnce(&mut Meter)) {
+        self.lock().meter.as_mut().map(count);
     }
 
     /// For a while, no call is answered.
@@ -360,6 +373,14 @@ impl FaultyStore {
     {
         let writes = !matches!(call, Call::Read);
         let (first, second, fate) = self.store.fate(writes);
+        self.store.count(|meter| {
+            meter.costs.requests += 1;
+            match call {
+                Call::Put(bytes, _) => meter.costs.written += bytes.len() as u64,
+                Call::Delete => meter.delete(key),
+                Call::Read => {}
+            }
+        });
         wait(first).await;
         while self.store.hangs_since_ms().is_some() {
             wait(HANG_POLL_MS).await;
@@ -475,8 +496,13 @@ impl Objects for FaultyStore {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.list_part(prefix, Part::All).await
+    }
+
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         let effect = async {
-            let mut listed = self.store.objects.list(prefix).await?;
+            let mut listed = self.store.objects.list_part(prefix, part).await?;
+            self.store.count(|meter| meter.list(prefix, part, listed.len()));
             if mutants::is(Mutant::ListForgetsLast) {
                 listed.pop();
             }
@@ -487,6 +513,10 @@ impl Objects for FaultyStore {
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.call(key, Call::Delete, self.store.objects.delete(key)).await
+    }
+
+    fn bills_requests(&self, _key: &str) -> bool {
+        self.store.lock().meter.is_some()
     }
 
     async fn make_durable(&self, key: &str) -> Result<(), StoreError> {

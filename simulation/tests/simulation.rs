@@ -261,6 +261,13 @@ fn every_promise_holds_for_a_year() {
 }
 
 #[test]
+#[ignore = "takes many minutes"]
+fn the_twelfth_month_costs_no_more_than_the_fourth() {
+    let drill = Some(Drill::Costs(360));
+    none_failed(&all(2..3, Options { drill, ..SWARM }));
+}
+
+#[test]
 fn whatever_is_set_back_or_cloned_no_snapshot_is_deleted_and_a_channel_is_told() {
     let drill = Options {
         drill: Some(Drill::SetBack),

@@ -25,7 +25,7 @@ use headwater_model::StoreUri;
 use headwater_protocol::agent::RefusalKind;
 use headwater_store::backend::open::{self, Opened, StoreUris};
 use headwater_store::migration::CopyPlan;
-use headwater_store::objects::{ObjectMeta, Objects, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, StoreError};
 use headwater_store::ownership;
 use tokio::time::Instant;
 
@@ -222,7 +222,7 @@ impl Move {
                 Some(claimed) if self.goes_on && claimed == self.cluster => {}
                 Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&name)),
                 Some(claimed) => return Err(conflict(format!("{name} belongs to cluster {claimed}"), None)),
-                None if objects.list("").await?.is_empty() => {}
+                None if objects.list_part("", Part::Live).await?.is_empty() => {}
                 None => return Err(conflict(format!("{name} is not empty"), Some("choose an empty store"))),
             }
         }
@@ -230,7 +230,7 @@ impl Move {
     }
 
     async fn of_part(&self, objects: &Arc<dyn Objects>, part: &str) -> Outcome<Vec<ObjectMeta>> {
-        let mut all = objects.list("rs/").await?;
+        let mut all = objects.list_part("rs/", Part::Live).await?;
         all.retain(|object| object.key.split('/').nth(3) == Some(part));
         Ok(all)
     }
@@ -239,7 +239,7 @@ impl Move {
     pub async fn plan(&self) -> Outcome<CopyPlan> {
         let moves = |object: &ObjectMeta| self.from.places.of(&object.key) != self.to.places.of(&object.key);
         let listed = |objects: Arc<dyn Objects>| async move {
-            let mut all = objects.list("").await?;
+            let mut all = objects.list_part("", Part::Live).await?;
             all.retain(moves);
             Ok::<_, MoveError>(all)
         };

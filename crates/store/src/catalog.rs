@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
-use crate::objects::{Objects, Put, StoreError, tidied};
+use crate::objects::{ObjectMeta, Objects, Put, StoreError, list_recent, tidied};
 
 /// The folder of the catalogs.
 pub const FOLDER: &str = "catalog/";
@@ -65,13 +65,16 @@ impl CatalogName {
 
 /// All catalogs, the newest first.
 pub async fn list(objects: &dyn Objects) -> Result<Vec<CatalogName>, StoreError> {
-    let listed = objects.list(FOLDER).await?;
+    Ok(newest_first(&objects.list(FOLDER).await?))
+}
+
+fn newest_first(listed: &[ObjectMeta]) -> Vec<CatalogName> {
     let mut names: Vec<_> = listed
         .iter()
         .filter_map(|object| CatalogName::parse(&object.key))
         .collect();
     names.sort_by(|a, b| b.cmp(a));
-    Ok(names)
+    names
 }
 
 /// Reads a catalog. [`StoreError::Damaged`] if its bytes have changed, [`StoreError::Refused`] if a newer program wrote
@@ -105,7 +108,8 @@ fn seal<T: Serialize>(catalog: &T) -> Result<Bytes, StoreError> {
 /// one, since readers would not use this one.
 pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catalog: &T) -> Result<Put, StoreError> {
     let put = objects.put_new(&name.key(), seal(catalog)?).await?;
-    let names = list(objects).await?;
+    let key_of = |index| CatalogName { index, ..name }.key();
+    let names = newest_first(&list_recent(objects, FOLDER, (name.index, key_of), KEPT + 1).await?);
     if let Some(newer) = names.first().filter(|newest| **newest > name) {
         let detail = format!("it has the newer catalog {}", newer.key());
         return Err(StoreError::refused(&name.key(), detail));

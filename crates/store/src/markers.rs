@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_model::limits;
 
-use crate::objects::{Objects, StoreError, tidied};
+use crate::objects::{Objects, StoreError, list_recent, tidied};
 
 /// The directory of the markers.
 pub const FOLDER: &str = "markers/";
@@ -56,6 +56,17 @@ impl Marker {
 pub async fn list(objects: &dyn Objects) -> Result<Vec<Marker>, StoreError> {
     let listed = objects.list(FOLDER).await?;
     Ok(listed.iter().filter_map(|object| Marker::parse(&object.key)).collect())
+}
+
+/// Like [`list`]. It has all markers of `cluster` from `number` on, and may lack others while that cluster has as many as it keeps.
+pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Result<Vec<Marker>, StoreError> {
+    let key_of = |number| format!("{FOLDER}{cluster}-{number:016x}");
+    let listed = list_recent(objects, FOLDER, (number, key_of), KEPT).await?;
+    let found = Vec::from_iter(listed.iter().filter_map(|object| Marker::parse(&object.key)));
+    match found.len() == KEPT && found.iter().any(|marker| marker.cluster != cluster) {
+        true => list(objects).await,
+        false => Ok(found),
+    }
 }
 
 /// Writes a marker, and then removes old ones of a listing, and those of former clusters.

@@ -6,6 +6,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::block_id::BlockNaming;
@@ -179,6 +180,9 @@ pub enum Part<'a> {
     After(&'a str),
     /// All but the slices of oplogs, which the store may leave out if the oplog has other objects.
     WithoutSlices,
+    /// All, but the store may begin each oplog at a slice before which all were merged and deleted. That misses the rare one that
+    /// a paused writer stores under a freed name.
+    Live,
 }
 
 impl Part<'_> {
@@ -246,6 +250,32 @@ pub trait Objects: Send + Sync + 'static {
     fn naming(&self) -> BlockNaming {
         BlockNaming::default()
     }
+}
+
+/// Lists a directory of numbered objects whose oldest are deleted, without passing the markers of most of those.
+///
+/// It begins a little before `number`, and goes further back until it finds the `expected` count. More objects mean that
+/// deletions lag, so it lists all. `key_of` gives a key before the objects with a number.
+pub(crate) async fn list_recent(
+    objects: &dyn Objects,
+    directory: &str,
+    (number, key_of): (u64, impl Fn(u64) -> String),
+    expected: usize,
+) -> Result<Vec<ObjectMeta>, StoreError> {
+    /// Passing so many markers takes about as long as one more request.
+    const FIRST_STEP: u64 = 256;
+    let mut step = FIRST_STEP;
+    while step < number && objects.bills_requests(directory) {
+        let listed = objects
+            .list_part(directory, Part::After(&key_of(number - step)))
+            .await?;
+        step = match listed.len().cmp(&expected) {
+            Ordering::Less => step.saturating_mul(16),
+            Ordering::Equal => return Ok(listed),
+            Ordering::Greater => number,
+        };
+    }
+    objects.list(directory).await
 }
 
 /// Takes the outcome of a step that only removes what no longer counts. Its failure must not stop the work that it follows,

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use crate::catalog;
 use crate::json_record;
-use crate::objects::{Objects, StoreError, put_unless_same};
+use crate::objects::{Objects, Part, StoreError, put_unless_same};
 use crate::revisions;
 
 /// The key of the record.
@@ -79,7 +79,7 @@ pub async fn traces(objects: &dyn Objects) -> Result<ClusterTraces, StoreError> 
             Err(error) => return Err(error),
         }
     }
-    match objects.list(REPLICA_SETS).await?.is_empty() {
+    match objects.list_part(REPLICA_SETS, Part::WithoutSlices).await?.is_empty() {
         true => Ok(ClusterTraces::None),
         false => Ok(ClusterTraces::Unknown),
     }

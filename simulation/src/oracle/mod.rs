@@ -237,6 +237,8 @@ struct Inner {
     slices: limits::Slices,
     has_diverged: bool,
     has_two_histories: bool,
+    /// The control state that was shown last.
+    state: State,
     violation: Option<Violation>,
 }
 
@@ -253,6 +255,7 @@ impl Oracle {
                 slices: limits::Slices::default(),
                 has_diverged: false,
                 has_two_histories: false,
+                state: State::default(),
                 violation: None,
             })),
             store,
@@ -333,8 +336,14 @@ impl Oracle {
         }
     }
 
+    /// The control state that a daemon has shown last.
+    pub fn last_state(&self) -> State {
+        self.inner.borrow().state.clone()
+    }
+
     /// Judges a new control state of a daemon.
     pub fn state(&self, daemon: u64, state: &State) {
+        self.inner.borrow_mut().state = state.clone();
         self.judge(|inner, store| inner.catalog.state(daemon, state, store));
         self.judge(|inner, _| inner.checkpoints.state(daemon, state));
         self.judge(|_, _| limits::state(state));

@@ -10,7 +10,7 @@ use headwater_cluster::{Level, State};
 use headwater_model::Epoch;
 use headwater_store::fence::Fence;
 use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
-use headwater_store::objects::{Objects, StoreError};
+use headwater_store::objects::{self, Objects, StoreError};
 use headwater_store::{ownership, release};
 
 use super::catalog::{newest, rejected, unless_full};
@@ -61,7 +61,7 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
         (None, None) if had_backups => Err(rejected(
             "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
         )),
-        (_, None) if !objects.list("rs/").await?.is_empty() => Err(rejected(
+        (_, None) if !objects.list_part("rs/", objects::Part::WithoutSlices).await?.is_empty() => Err(rejected(
             "the store has backups but no readable catalog: give the copy an empty store",
         )),
         (None, None) => Ok(Claim::Missing),
@@ -92,7 +92,11 @@ pub async fn has_writer(ctx: &NodeContext, target: &CopyTarget) -> Result<bool, 
     }
     let keys = async || {
         Ok::<_, StoreError>(BTreeSet::from_iter(
-            objects.list("").await?.into_iter().map(|object| object.key),
+            objects
+                .list_part("", objects::Part::Live)
+                .await?
+                .into_iter()
+                .map(|object| object.key),
         ))
     };
     let before = keys().await?;

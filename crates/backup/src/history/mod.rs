@@ -28,7 +28,7 @@ const JUDGE_EVERY: Duration = Duration::from_millis(100);
 
 /// What a store shows now.
 pub(crate) struct Finding {
-    /// The markers of all clusters.
+    /// The recent markers, and those of former clusters.
     pub markers: Vec<Marker>,
     /// The difference to this node's control state. On a node that lags it is no proof yet.
     pub difference: Option<DisagreementKind>,
@@ -41,7 +41,9 @@ pub(crate) async fn compare(
     store: &StoreName,
 ) -> Result<Finding, StoreError> {
     let before = ctx.control.state();
-    let (written_before, markers) = (before.history.written(store), markers::list(objects).await?);
+    let (written_before, known) = (before.history.written(store), before.history.stores.get(store));
+    let oldest = known.and_then(|known| known.issued.keys().next().copied());
+    let markers = markers::list_from(objects, &before.cluster, oldest.unwrap_or(0)).await?;
     let own = markers.iter().filter(|marker| marker.cluster == before.cluster);
     let own: Vec<_> = own.map(|marker| (marker.number, marker.token)).collect();
     let catalogs = match own.is_empty() {

@@ -10,7 +10,7 @@ use headwater_cluster::trash::{self, DELAY_DEFAULT_S, Remains, Span, TrashComman
 use headwater_cluster::{Command, Level, State};
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::agent::Refusal;
-use headwater_store::objects::{Objects, StoreError};
+use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::sealed::record;
 use headwater_store::{release, repository};
 use tokio::time::Instant;
@@ -64,6 +64,8 @@ pub struct Eraser {
     directory: DeploymentName,
     remains: Remains,
     listed: Vec<String>,
+    /// Whether the manifests and segments of the oplogs are being deleted, which show a bucket where the slices begin.
+    is_last_round: bool,
 }
 
 impl Eraser {
@@ -73,6 +75,7 @@ impl Eraser {
             directory,
             remains,
             listed: Vec::new(),
+            is_last_round: false,
         }
     }
 
@@ -80,11 +83,7 @@ impl Eraser {
     /// written some more.
     pub async fn step(&mut self, objects: &dyn Objects) -> Result<bool, StoreError> {
         if self.listed.is_empty() {
-            for set in &self.remains.sets {
-                let set = ReplicaSetId::new(self.directory.clone(), set).map_err(|e| StoreError::refused(set, e))?;
-                let listed = objects.list(&repository::prefix(&set)).await?;
-                self.listed.extend(listed.into_iter().map(|object| object.key));
-            }
+            self.listed = self.next_round(objects).await?;
         }
         if self.listed.is_empty() {
             if let Some(key) = self.remains.key {
@@ -100,6 +99,27 @@ impl Eraser {
             .await?;
         self.listed.truncate(rest);
         Ok(false)
+    }
+
+    async fn next_round(&mut self, objects: &dyn Objects) -> Result<Vec<String>, StoreError> {
+        let mut keys = Vec::new();
+        for set in &self.remains.sets {
+            let set = ReplicaSetId::new(self.directory.clone(), set).map_err(|e| StoreError::refused(set, e))?;
+            let prefix = repository::prefix(&set);
+            match objects.list_part(&prefix, Part::Live).await {
+                // This listing passes every delete marker, and may never end. It could find only stray slices.
+                Err(error @ StoreError::Unavailable { .. })
+                    if self.is_last_round && objects.bills_requests(&prefix) =>
+                {
+                    tracing::warn!(%set, %error, "the erased directory cannot be listed once more, so a stray oplog slice may stay");
+                }
+                listed => keys.extend(listed?.into_iter().map(|object| object.key)),
+            }
+        }
+        let goes_last = |key: &String| matches!(key.rsplit('/').nth(1), Some("manifest" | "segment"));
+        self.is_last_round = keys.iter().all(goes_last);
+        keys.retain(|key| self.is_last_round || !goes_last(key));
+        Ok(keys)
     }
 }
 

@@ -85,6 +85,8 @@ pub struct ReplicaSetContext {
     pub head: Arc<Mutex<()>>,
     /// When this process wrote which image.
     written_images: parking_lot::Mutex<BTreeMap<(Incarnation, String), Instant>>,
+    /// The incarnations that have no image, and never get one again.
+    pub(crate) without_images: parking_lot::Mutex<BTreeSet<Incarnation>>,
     /// The epoch under which this node owns the replica set; `None` if it only reads.
     epoch: Option<Epoch>,
     stores: Mutex<Option<Stores>>,
@@ -144,6 +146,7 @@ impl ReplicaSetContext {
             images: Arc::default(),
             head: Arc::default(),
             written_images: parking_lot::Mutex::default(),
+            without_images: parking_lot::Mutex::default(),
             epoch,
             stores: Mutex::new(None),
             own_cursors: MemoryObjects::new(),

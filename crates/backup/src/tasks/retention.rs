@@ -4,7 +4,7 @@
 //! Write order: command, then deletion. In the other order, an instant would be offered that is gone already.
 //! `headwater_cluster::retention` decides, and decides again when the command is applied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub struct RetentionWork {
     oplog: Instant,
     /// How many bytes of each archive were read, and when that number was first seen.
     archives: BTreeMap<u64, (u64, Instant)>,
+    /// The incarnations whose oplog is gone for good. Asking again would cost a request for each resync there ever was.
+    removed: BTreeSet<Incarnation>,
 }
 
 impl RetentionWork {
@@ -46,6 +48,7 @@ impl RetentionWork {
             set,
             oplog,
             archives: BTreeMap::new(),
+            removed: BTreeSet::new(),
         }
     }
 
@@ -116,11 +119,13 @@ impl RetentionWork {
 
     /// Trims and merges the oplog of the current incarnation, and removes that of ended ones. A failure in one does not
     /// keep the others from their turn.
-    async fn trim_oplog(&self) -> Result<(), Fault> {
+    async fn trim_oplog(&mut self) -> Result<(), Fault> {
         let (state, record) = self.set.record()?;
         let mut tended = self.trim_current(&state, &record).await;
         for incarnation in (1..record.incarnation.0).map(Incarnation) {
-            tended = tended.and(self.remove_ended(&state, &record, incarnation).await);
+            if !self.removed.contains(&incarnation) {
+                tended = tended.and(self.remove_ended(&state, &record, incarnation).await);
+            }
         }
         tended
     }
@@ -174,14 +179,25 @@ impl RetentionWork {
         Ok(())
     }
 
-    async fn remove_ended(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<(), Fault> {
+    async fn remove_ended(
+        &mut self,
+        state: &State,
+        record: &ReplicaSet,
+        incarnation: Incarnation,
+    ) -> Result<(), Fault> {
         if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
             // restored some.
             let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await;
-            if unless_immutable(removed)? > Some(0) {
-                tracing::trace!(target: "mark", "oplog: an ended incarnation was removed");
-                tracing::info!(%incarnation, "the oplog of an ended incarnation is removed");
+            match unless_immutable(removed)? {
+                Some(0) if retention::is_long_expired(state, &self.set.id, incarnation) => {
+                    self.removed.insert(incarnation);
+                }
+                Some(1..) => {
+                    tracing::trace!(target: "mark", "oplog: an ended incarnation was removed");
+                    tracing::info!(%incarnation, "the oplog of an ended incarnation is removed");
+                }
+                _ => {}
             }
         }
         Ok(())

@@ -52,6 +52,25 @@ pub fn after_all_slices(directory: &str) -> String {
     format!("{directory}g")
 }
 
+/// A name before all slices that still exist, by the keys of the manifests and segments of an oplog, so without its data key.
+///
+/// The slices before the floor of the oldest manifest are gone. A segment for that manifest, or an earlier one, begins before that floor.
+pub fn before_live_slices<'a>(directory: &str, keys: impl Iterator<Item = &'a str> + Clone) -> String {
+    let manifests = keys.clone().filter_map(|key| match parse(directory, key)? {
+        Kind::Manifest(number) => Some(number),
+        _ => None,
+    });
+    let oldest = manifests.min();
+    let begin = |key: &str| match parse(directory, key)? {
+        Kind::Segment(number) if Some(number) <= oldest => {
+            let (_, positions) = key.rsplit('/').next()?.split_once('-')?;
+            parse_position(positions.get(..33)?)
+        }
+        _ => None,
+    };
+    slices_from(directory, keys.filter_map(begin).max().map_or(0, |at| at.ts.seconds()))
+}
+
 /// The manifest of this number.
 pub fn manifest(folder: &str, number: u64) -> String {
     format!("{folder}manifest/{number:016x}")
@@ -92,6 +111,17 @@ pub fn parse(folder: &str, key: &str) -> Option<Kind> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn live_slices_follow_the_newest_segment_that_the_oldest_manifest_can_have() {
+        let at = |second| Optime::new(Ts::new(second, 1), 1);
+        let segments = [(3, 10), (4, 20), (5, 30)].map(|(number, from)| segment("f/", number, at(from), at(from + 10)));
+        for (manifests, second) in [(&[][..], 0), (&[2], 0), (&[4, 5], 20), (&[5], 30)] {
+            let keys = Vec::from_iter(manifests.iter().map(|number| manifest("f/", *number)));
+            let start = before_live_slices("f/", keys.iter().chain(&segments).map(String::as_str));
+            assert_eq!(start, slices_from("f/", second));
+        }
+    }
 
     #[test]
     fn keys_read_back_what_they_name() {

@@ -356,6 +356,10 @@ impl OplogStore {
     /// a crash an unbroken chain is left, which another call removes. Returns the number of removed objects.
     pub async fn remove_all(&self) -> Result<u64, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
+        // In a bucket, a listing of an oplog that is gone would pass the delete markers of all its slices.
+        if self.objects.bills_requests(&self.folder) && self.newest_manifest().await?.is_none() {
+            return Ok(0);
+        }
         let listing = self.listing_with_leftovers().await?;
         let slices = listing.slices.into_keys().rev();
         let slices = slices.map(|previous| keys::slice(&self.folder, previous));

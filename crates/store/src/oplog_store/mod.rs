@@ -11,6 +11,7 @@
 
 mod append;
 mod copy;
+mod entries;
 mod freed;
 mod heal;
 pub mod index;
@@ -34,11 +35,12 @@ use tokio::time::Instant;
 use crate::json_record;
 use crate::objects::{Objects, StoreError};
 pub use crate::slice_error::SliceError;
+pub use entries::{Entries, SliceEntries};
 pub use heal::OtherOplogs;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
 pub use keys::slices_from;
-pub(crate) use keys::{after_all_slices, second_of_slice};
+pub(crate) use keys::{after_all_slices, before_live_slices, second_of_slice};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
 pub use select::Selection;
@@ -187,6 +189,21 @@ impl OplogStore {
     /// segments: good enough to show progress, but not exact.
     pub fn slices_between(&self, from: Optime, to: Optime) -> (u64, u64) {
         self.index().as_ref().map_or((0, 0), |index| index.between(from, to))
+    }
+
+    /// Each segment and slice: the position before it, its last entry, and its stored bytes.
+    pub fn sizes(&self) -> Vec<(Optime, Optime, u64)> {
+        let sizes = |index: &Index| {
+            let segments = index.manifest.segments.iter();
+            let slices = index.slices.iter();
+            let slices = slices.map(|(previous, size)| (*previous, index.after_slice(*previous), *size));
+            Vec::from_iter(
+                segments
+                    .map(|one| (one.previous, one.end.after, one.size))
+                    .chain(slices),
+            )
+        };
+        self.read_index(sizes).unwrap_or_default()
     }
 
     /// The last stored position whose time is at most `seconds`; the start itself counts. `None` if everything stored

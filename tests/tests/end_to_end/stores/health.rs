@@ -3,14 +3,17 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use headwater_model::BackupState;
 use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::damage::{PACK_IS_DAMAGED, objects};
+use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::shown::everywhere;
 use headwater_tests::verification::comes_back;
-use headwater_tests::{S3, TestEnvironment, until};
+use headwater_tests::{S3, TestEnvironment, s3, until};
 
 use crate::setup::shop::{self, protect, text};
 
@@ -123,4 +126,34 @@ async fn fsync_fails(part: &str, leaves_object: bool) -> Result<()> {
     }
     ensure!(!store.join(".in-doubt").exists());
     comes_back(&env, &headwater, &source).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_answers_while_a_store_is_being_opened() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = (shop::source(&env).await?, S3::start().await?);
+    let is_stuck = Arc::new(AtomicBool::new(false));
+    let stuck = is_stuck.clone();
+    let decide = move |request: &Request| {
+        let lists_packs = request.target.contains("list-type") && request.target.contains("blocks");
+        if lists_packs && stuck.load(Ordering::Relaxed) {
+            Mishap::Throttled
+        } else {
+            Mishap::None
+        }
+    };
+    let front = HttpFront::before(service.port(), decide).await?;
+    let mut headwater = env.headwater()?.with_store(&s3::uri(front.port(), "p"));
+    protect(&mut headwater, &source, &[]).await?;
+    headwater.daemon()?.kill()?;
+    is_stuck.store(true, Ordering::Relaxed);
+    headwater.start_daemon().await?;
+    let status = headwater.status_by_http().await?;
+    let deployment = &status["deployments"][0];
+    ensure!(
+        deployment["state"] != "protected" && deployment.to_string().contains("being opened"),
+        "{status}"
+    );
+    is_stuck.store(false, Ordering::Relaxed);
+    shop::change(&headwater, &source).await.map(drop)
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::history::{DisagreementKind, StoreName};
-use headwater_cluster::{State, retention};
+use headwater_cluster::{ReplicaSet, State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
 use headwater_store::objects::{StoreError, unless_immutable};
 
@@ -36,17 +36,14 @@ pub fn plan(
     listed.iter().filter(wanted).cloned().collect()
 }
 
-/// The images that the control state names: those of snapshots, also in the trash, the recovery image, and those that
-/// running restores need.
+/// The images that the control state names: those of snapshots, also in the trash, the recovery image, window
+/// images, and those that running restores need.
 pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
     let snapshots = state.stored_snapshots(set);
     let snapshots = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
-    let recovery_image = state
-        .replica_sets
-        .get(set)
-        .and_then(|record| record.recovery_image.as_ref());
+    let of_head = state.replica_sets.get(set).into_iter().flat_map(ReplicaSet::images);
     snapshots
-        .chain(recovery_image)
+        .chain(of_head)
         .chain(retention::used(state, set))
         .map(|image| (image.incarnation, image.name.clone()))
         .collect()
@@ -55,10 +52,16 @@ pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
 /// The stored images that this owner may remove. Images with a later epoch belong to a successor, even if this process
 /// has not heard of it yet.
 pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, Fault> {
-    let (_, record) = set.record()?;
+    let (state, record) = set.record()?;
     let mut listed = BTreeSet::new();
     for incarnation in (1..=record.incarnation.0).map(Incarnation) {
+        if set.without_images.lock().contains(&incarnation) {
+            continue;
+        }
         let names = set.repository.images(incarnation).list().await?;
+        if names.is_empty() && retention::is_long_expired(&state, &set.id, incarnation) {
+            set.without_images.lock().insert(incarnation);
+        }
         let ours = names
             .into_iter()
             .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= record.epoch));

@@ -8,7 +8,7 @@ use object_store::{Error, ObjectStore};
 use super::BucketObjects;
 use super::failure::failure;
 use crate::objects::{ObjectMeta, Part, StoreError};
-use crate::oplog_store::after_all_slices;
+use crate::oplog_store::{after_all_slices, before_live_slices};
 
 /// The objects that a listing has found, and the directories that are still to be listed.
 type Level = (Vec<ObjectMeta>, Vec<String>);
@@ -28,7 +28,7 @@ impl BucketObjects {
         let directory = self.location(prefix.rsplit_once('/').map_or("", |(directory, _)| directory))?;
         let found = match part {
             Part::After(start) => self.store.list_with_offset(Some(&directory), &self.location(start)?),
-            Part::All | Part::WithoutSlices => self.store.list(Some(&directory)),
+            Part::All | Part::WithoutSlices | Part::Live => self.store.list(Some(&directory)),
         };
         let listed = found.try_filter_map(|meta| {
             let object = self.object(&meta);
@@ -40,10 +40,10 @@ impl BucketObjects {
     }
 
     /// Descends level by level to the directories of the oplogs, and lists those from the end of their slices.
-    pub(super) async fn list_without_slices(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+    pub(super) async fn list_by_levels(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         let (mut all, mut directories) = (Vec::new(), vec![prefix.to_owned()]);
         while !directories.is_empty() {
-            let levels = stream::iter(std::mem::take(&mut directories)).map(|directory| self.level(directory));
+            let levels = stream::iter(std::mem::take(&mut directories)).map(|directory| self.level(directory, part));
             let mut levels = levels.buffered(limits::LISTINGS_AT_ONCE);
             while let Some((objects, below)) = levels.try_next().await? {
                 all.extend(objects);
@@ -54,10 +54,10 @@ impl BucketObjects {
         Ok(all)
     }
 
-    async fn level(&self, prefix: String) -> Result<Level, StoreError> {
+    async fn level(&self, prefix: String, part: Part<'_>) -> Result<Level, StoreError> {
         let whole = async || Ok((self.list_prefix(&prefix, Part::All).await?, Vec::new()));
         match prefix.split('/').collect::<Vec<_>>()[..] {
-            ["rs", ""] | ["rs", _, ""] | ["rs", _, _, ""] | ["rs", _, _, "oplog", ""] => {
+            [""] | ["rs", ""] | ["rs", _, ""] | ["rs", _, _, ""] | ["rs", _, _, "oplog", ""] => {
                 let directory = self.location(&prefix)?;
                 let found = self.store.list_with_delimiter(Some(&directory)).await;
                 let found = found.map_err(|e| listing_failure(&prefix, &e))?;
@@ -73,6 +73,9 @@ impl BucketObjects {
                     .await?;
                 if others.is_empty() {
                     whole().await
+                } else if part == Part::Live {
+                    let start = before_live_slices(&prefix, others.iter().map(|object| object.key.as_str()));
+                    Ok((self.list_prefix(&prefix, Part::After(&start)).await?, Vec::new()))
                 } else {
                     Ok((others, Vec::new()))
                 }

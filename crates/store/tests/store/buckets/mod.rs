@@ -11,7 +11,9 @@ use headwater_host::Host;
 use headwater_model::{Epoch, StoreUri};
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::blocks::Blocks;
+use headwater_store::catalog::{self, CatalogName};
 use headwater_store::conformance;
+use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 use headwater_store::pack::{PackSettings, PackStore};
@@ -149,10 +151,50 @@ async fn no_listing_passes_the_slices_that_were_merged_or_trimmed() {
     assert_eq!(reopened.range(), store.range());
     let outline = objects.list_part("rs/", Part::WithoutSlices).await.unwrap();
     assert_eq!(outline.len(), 2, "the manifest and a segment: {outline:?}");
+    let live = objects.list_part("", Part::Live).await.unwrap();
+    assert!(service.take_deleted_passed() < 200);
+    assert_eq!(live, objects.list("").await.unwrap());
+    service.take_deleted_passed();
     reopened.remove_all().await.unwrap();
+    assert_eq!(reopened.remove_all().await.unwrap(), 0);
     let passed = service.take_deleted_passed();
     assert!(passed < 200, "{passed}");
     assert_eq!(objects.list("rs/").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn no_listing_passes_the_old_catalogs_and_markers_of_a_running_cluster() {
+    if own_environment::ran(
+        "no_listing_passes_the_old_catalogs_and_markers_of_a_running_cluster",
+        None,
+    )
+    .await
+    {
+        return;
+    }
+    let host = Host::real().unwrap();
+    let service = Service::start(&host, "127.0.0.1").await;
+    let objects = with_key(&service, &host).await;
+    let mut passed = 0;
+    // Numbers have gaps, since the log has other entries, and other stores get markers too.
+    for number in (1..=300).map(|round| round * 20) {
+        service.take_deleted_passed();
+        let listed = markers::list_from(&*objects, "c", number).await.unwrap();
+        let (cluster, token, recoveries) = ("c".to_owned(), 7, 0);
+        let marker = Marker { cluster, number, token };
+        markers::write(&*objects, &marker, &listed).await.unwrap();
+        let name = CatalogName {
+            recoveries,
+            index: number,
+        };
+        catalog::write(&*objects, name, &number).await.unwrap();
+        passed = service.take_deleted_passed();
+    }
+    assert!(passed < 30, "{passed}");
+    assert_eq!(markers::list(&*objects).await.unwrap().len(), 3);
+    assert_eq!(catalog::list(&*objects).await.unwrap().len(), catalog::KEPT);
+    // The control state is ahead of a store that was set back.
+    assert_eq!(markers::list_from(&*objects, "c", 1 << 30).await.unwrap().len(), 3);
 }
 
 /// The writer's index is that of a daemon that was paused while another one continued.
