@@ -3,9 +3,16 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use headwater_host::real::TlsAcceptor;
+use headwater_tests::certificates::Certificate;
 use headwater_tests::verification::{until_complete, until_stored};
-use headwater_tests::{Authority, Hook, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, s3, until};
+use headwater_tests::{Authority, Headwater, Hook, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, s3, until};
 use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::setup::shop;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_daemons_and_channels_follow_a_new_authority() -> Result<()> {
@@ -43,6 +50,88 @@ async fn agents_daemons_and_channels_follow_a_new_authority() -> Result<()> {
         pair.until_whole().await?;
     }
     until_stored(pair.commands(), source.mark("with the new authority").await?).await
+}
+
+/// Passes connections with TLS on to a port. Dropping it ends them all.
+async fn serve_tls(listener: &TcpListener, certificate: &Certificate, port: u16) -> Result<()> {
+    let (tls, mut open) = (
+        TlsAcceptor::open(&certificate.cert, &certificate.key)?,
+        FuturesUnordered::new(),
+    );
+    let pass_on = async |stream| {
+        let (mut secured, mut plain) = (
+            tls.accept(stream).await?,
+            TcpStream::connect(("127.0.0.1", port)).await?,
+        );
+        tokio::io::copy_bidirectional(&mut secured, &mut plain).await
+    };
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => open.push(pass_on(accepted?.0)),
+            Some(_) = open.next() => {}
+        }
+    }
+}
+
+/// The blocks are in a bucket with `caFile`, a copy in one that the system's authorities vouch for, and the oplog in MongoDB.
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_follow_a_new_authority() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("failed to verify TLS certificate");
+    let former = Authority::new(&env.new_folder("former")?)?;
+    let next = Authority::new(&env.new_folder("next")?)?;
+    let (certificate, renewed) = (former.sign("store")?, next.sign("store")?);
+    let (ca, both) = (
+        former.file().display().to_string(),
+        certificate.both.display().to_string(),
+    );
+    let mut spec = ReplicaSetSpec::single().not_replayable();
+    let tls = format!(
+        "--tlsMode preferTLS --tlsCertificateKeyFile {both} --tlsCAFile {ca} --tlsAllowConnectionsWithoutCertificates"
+    );
+    spec.mongod.arguments = tls.split(' ').map(str::to_owned).collect();
+    let (source, mut database, bucket) = tokio::try_join!(shop::source(&env), env.replica_set(spec), S3::start())?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let port = listener.local_addr()?.port();
+    let uri = |prefix: &str| s3::uri(port, prefix).replace("http:", "https:");
+    // This file changes last, so that until then only `caFile` can vouch for the first store.
+    let system = env.path().join("system.pem");
+    fs::copy(former.file(), &system)?;
+    let oplog = format!("{}&tls=true&tlsCAFile={ca}", database.store_uri("oplog"));
+    let mut headwater = env
+        .headwater()?
+        .with_store(&format!("{}&caFile={ca}", uri("first")))
+        .with_env("SSL_CERT_FILE", &system.display().to_string())
+        .with_env("HEADWATER_STORE_OPLOG_URI", &oplog)
+        .with_env(
+            "HEADWATER_STORE_COPIES",
+            &format!("[{{name: vault, uri: '{}'}}]", uri("copy")),
+        );
+    let copied = async |headwater: &Headwater, count: u64| {
+        let has_them =
+            |status: &Value| (status["copies"][0]["replica_sets"][0]["snapshots"].as_u64()? >= count).then_some(());
+        headwater.until("the copy", &["status"], has_them).await
+    };
+    tokio::select! {
+        served = serve_tls(&listener, &certificate, bucket.port()) => served?,
+        done = async {
+            shop::protect(&mut headwater, &source, &[]).await?;
+            copied(&headwater, 1).await
+        } => done?,
+    }
+
+    fs::copy(next.file(), former.file())?;
+    fs::copy(&renewed.both, &certificate.both)?;
+    tokio::select! {
+        served = serve_tls(&listener, &renewed, bucket.port()) => served,
+        done = async {
+            database.restart_member(0).await?;
+            shop::change(&headwater, &source).await?;
+            headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
+            fs::copy(next.file(), &system)?;
+            copied(&headwater, 2).await
+        } => done,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
