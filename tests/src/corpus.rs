@@ -35,6 +35,8 @@ pub enum Shape {
     Company,
     /// Orders under ascending ids, 1.6 GB at scale 1.
     OneLarge,
+    /// The same from two loaders that take turns with batches of ids, and of which one falls behind.
+    TwoLoaders,
     /// The same under random UUIDs.
     RandomIds,
     /// Texts and pictures of 12 MB each, 1 GB at scale 1.
@@ -115,7 +117,7 @@ pub fn collections(scale: f64, shape: Shape) -> Vec<(String, u64, Kind)> {
     };
     match shape {
         Shape::Company => KINDS.map(whole).into(),
-        Shape::OneLarge => vec![whole(plain("orders", 3_800_000, order))],
+        Shape::OneLarge | Shape::TwoLoaders => vec![whole(plain("orders", 3_800_000, order))],
         Shape::RandomIds => vec![whole(plain("orders", 3_800_000, order_under_uuid))],
         Shape::HugeDocuments => [plain("books", 40, book), plain("posters", 40, poster)]
             .map(whole)

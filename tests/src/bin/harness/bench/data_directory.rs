@@ -11,7 +11,7 @@ use headwater_tests::{Headwater, Mongod, MongodSpec, ReplicaSet, Scope, TestEnvi
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::report::{gb, now, row};
+use super::report::{gb, now, row, spread};
 use super::{CACHE_MIB, until_stored};
 
 /// The short ways are measured so often; mongorestore takes long enough to even out by itself.
@@ -19,6 +19,18 @@ const ROUNDS: usize = 3;
 const CHAT: &str = "chat";
 /// At scale 1. A server needs about a minute for the indexes of so many.
 const MESSAGES: f64 = 1_000_000.0;
+
+/// Every document is masked, and every filter keeps all, so the directory has as much to write.
+const RULES: &str = r#"
+secretFile: rules.secret
+rules:
+  - {ns: company.customers, mask: {_id: hash, email: email, name.last: hash, address.street: remove}}
+  - {ns: company.orders, filter: "{customer: {$gte: 0}}", mask: {customer: hash, remark: {set: null}}}
+  - {ns: company.events, mask: {user: hash}}
+  - {ns: company.articles, mask: {title: hash}}
+  - {ns: company.pictures, mask: {article: hash}}
+  - {ns: company.settings, mask: {value: hash}}
+"#;
 
 /// Every target is a standalone server, which spares mongorestore the oplog.
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
@@ -33,11 +45,25 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
         "mongorestore of four collections with four workers each, indexes included",
         format!("{peer:.1} s"),
     );
-    let (mut restores, mut copies) = (Vec::new(), Vec::new());
+    let (mut restores, mut copies, mut with_rules) = (Vec::new(), Vec::new(), Vec::new());
+    let rules = env.path().join("rules.yaml");
+    std::fs::write(&rules, RULES)?;
+    std::fs::write(env.path().join("rules.secret"), "a secret for the benchmark")?;
     for round in 1..=ROUNDS {
         let (restored, copied) = (tempfile::tempdir_in(env.path())?, tempfile::tempdir_in(env.path())?);
         let data = restored.path().join("data");
-        let writing = write(headwater, &end.to_string(), &data).await?;
+        let writing = write(headwater, &end.to_string(), &data, &[]).await?;
+        let masked = tempfile::tempdir_in(env.path())?;
+        with_rules.push(
+            write(
+                headwater,
+                &end.to_string(),
+                masked.path(),
+                &["--rules", &rules.to_string_lossy()],
+            )
+            .await?
+                / writing,
+        );
         let began = now();
         let script = [
             "-c",
@@ -60,6 +86,10 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
             row("dbHash of source and directory", "equal".to_owned());
         }
     }
+    row(
+        "writing it with rules on every collection",
+        spread(with_rules, "× of the time without"),
+    );
     for (what, mut seconds) in [("**data directory**", restores), ("plain copy of its files", copies)] {
         let (median, least, most) = (usage::median(&mut seconds), seconds[0], seconds[ROUNDS - 1]);
         row(
@@ -151,7 +181,7 @@ pub async fn taking_writes(folder: &Path) -> Result<Mongod> {
 }
 
 /// Returns the seconds of the restore. Its exit code 0 says that it has written all indexes.
-pub async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f64> {
+pub async fn write(headwater: &mut Headwater, at: &str, data: &Path, options: &[&str]) -> Result<f64> {
     let daemon = headwater.daemon()?.id();
     let (served, began) = (usage::processor_seconds(daemon)?, now());
     let mut command = tokio::process::Command::from(headwater.command([
@@ -162,7 +192,12 @@ pub async fn write(headwater: &mut Headwater, at: &str, data: &Path) -> Result<f
         "--skip-space-check",
         "--to-dbpath",
     ]));
-    let mut child = command.arg(data).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let mut child = command
+        .arg(data)
+        .args(options)
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()?;
     let (id, mut memory, mut used) = (child.id().context("the restore has ended")?, 0, 0.0);
     while tokio::time::timeout(Duration::from_millis(50), child.wait())
         .await

@@ -95,7 +95,7 @@ async fn maintain(headwater: &mut Headwater, at: Ts) -> Result<()> {
 /// Returns the folder that has the directory `data`.
 async fn restore(env: &TestEnvironment, headwater: &mut Headwater, at: Ts) -> Result<std::path::PathBuf> {
     let folder = env.new_folder("restored")?;
-    let seconds = data_directory::write(headwater, &at.to_string(), &folder.join("data")).await?;
+    let seconds = data_directory::write(headwater, &at.to_string(), &folder.join("data"), &[]).await?;
     step(headwater, "restore --to-dbpath", seconds).map(|()| folder)
 }
 

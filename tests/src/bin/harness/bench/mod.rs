@@ -2,6 +2,7 @@
 //!
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
+mod aged;
 mod data_directory;
 mod distant;
 mod generated_agent;
@@ -43,6 +44,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     }
     for (part, shape) in [
         ("large", Shape::OneLarge),
+        ("loaders", Shape::TwoLoaders),
         ("uuids", Shape::RandomIds),
         ("huge", Shape::HugeDocuments),
         ("small", Shape::SmallCollections),
@@ -55,6 +57,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     // These take long, and run only on request.
     for part in only {
         match part.as_str() {
+            "aged" => aged::measure(scale).await?,
             "distant" => distant::measure(scale).await?,
             "requests" => distant::requests(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,

@@ -50,11 +50,11 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
             RawDocumentBuf::try_from(&bson::doc! { "v": 2, "key": { *field: 1 }, "name": format!("{field}_1") })
         };
         definition.indexes.extend(kind.indexes.iter().flat_map(index));
-        let documents = documents(&kind, count, seed).map_err(|error| failure = Err(error));
+        let documents = documents(&kind, numbers(shape, count), seed).map_err(|error| failure = Err(error));
         Some(frames(&definition, documents.ok()?))
     });
     let generated = generated.flatten().inspect(|frame| bytes += frame.len() as u64);
-    let claims = [(String::new(), Claim::take(data)?)].into();
+    let claims = [(String::new(), Claim::take(data, headwater_dbpath::Unfinished::Reject)?)].into();
     let options = Options::default();
     headwater_dbpath::write(
         &mut std::iter::once(begin)
@@ -81,14 +81,26 @@ fn frames<D: Iterator<Item = Vec<u8>>>(
     std::iter::once(stream::collection(definition)).chain(batches)
 }
 
-fn documents(kind: &Kind, count: u64, seed: u64) -> Result<impl Iterator<Item = Vec<u8>> + use<>> {
+/// The numbers of the documents, in the order in which they were inserted.
+fn numbers(shape: Shape, count: u64) -> Vec<u64> {
+    let mut all = Vec::from_iter(0..count);
+    if shape == Shape::TwoLoaders {
+        // Batches have 1000 documents, and every second one takes a tenth longer.
+        all.sort_by_key(|number| number / 1000 * (10 + number / 1000 % 2));
+    }
+    all
+}
+
+fn documents(kind: &Kind, numbers: Vec<u64>, seed: u64) -> Result<impl Iterator<Item = Vec<u8>> + use<>> {
     let (mut random, mut distinct, mut bytes) = (StdRng::seed_from_u64(seed), Vec::new(), 0);
-    while bytes < DISTINCT_BYTES && (distinct.len() as u64) < count {
+    while bytes < DISTINCT_BYTES && distinct.len() < numbers.len() {
         let document = RawDocumentBuf::try_from(&(kind.make)(distinct.len() as u64, &mut random))?;
         bytes += document.as_bytes().len();
         distinct.push(document);
     }
-    Ok((0..count).map(move |number| renumbered(&distinct[number as usize % distinct.len()], number, &mut random)))
+    Ok(numbers
+        .into_iter()
+        .map(move |number| renumbered(&distinct[number as usize % distinct.len()], number, &mut random)))
 }
 
 /// The document with an `_id` of the same type and length for another number. The `_id` is its first field.
