@@ -14,6 +14,8 @@ import {
 } from "lucide-preact";
 import type { ComponentType } from "preact";
 import { useState } from "preact/hooks";
+import { service } from "./api/service";
+import { ALERTS_POLL_MS } from "./model/alerts";
 import { AgentsPage } from "./pages/AgentsPage";
 import { AlertsPage } from "./pages/AlertsPage";
 import { AuditPage } from "./pages/AuditPage";
@@ -25,6 +27,7 @@ import { TrashPage } from "./pages/TrashPage";
 import { RestoresPage } from "./restore/RestoresPage";
 import { mayLeave } from "./state/leaving";
 import { theme, timeZone } from "./state/preferences";
+import { usePoll } from "./state/requests";
 import { route } from "./state/route";
 import { caller, may, type Right, signOut } from "./state/session";
 import { Select } from "./ui/fields";
@@ -70,11 +73,22 @@ export function Sidebar({ onSkip }: { onSkip: () => void }) {
           <a key={path} href={`#/${path}`} aria-current={path === current && "page"} onClick={() => setOpen(false)}>
             <Icon />
             {title}
+            {path === "alerts" && <OpenAlerts />}
           </a>
         ))}
       </nav>
       <Account />
     </header>
+  );
+}
+
+function OpenAlerts() {
+  const count = usePoll(() => service.overview({ limit: 1 }), null, ALERTS_POLL_MS).data?.open_alerts;
+  if (!count) return null;
+  return (
+    <span class="badge" data-tone="bad">
+      {`${count} open`}
+    </span>
   );
 }
 

@@ -5,6 +5,8 @@ import { test } from "node:test";
 import type { SnapshotView } from "../generated/api";
 import { haveCommonHost, restoreCommand } from "../src/model/commands";
 import { fieldsOf } from "../src/model/document";
+import { withZone } from "../src/model/format";
+import { dailyGrowth, storedSize } from "../src/model/history";
 import { instantText, parseInstant } from "../src/model/instant";
 import { isLastSound, lostPoints, lostRanges } from "../src/model/losses";
 import { gapsOf } from "../src/model/viewport";
@@ -93,4 +95,23 @@ test("a target is the source if they have a host in common", () => {
     targets.map((uri) => haveCommonHost(uri, "mongodb://***@db1,db2/")),
     [true, false, false],
   );
+});
+
+test("the stored size ends at today's, and a day's growth leaves the initial sync out", () => {
+  const at = (time: string) => Date.parse(`2026-07-01T${time}Z`);
+  const added = [
+    { ms: at("10:00"), bytes: 900, isSync: true },
+    { ms: at("21:00"), bytes: 30 },
+    { ms: at("23:00"), bytes: 5 },
+  ];
+  const values = (bars: { value: number }[]) => bars.map(({ value }) => value);
+  assert.deepEqual(values(storedSize(added, 1000, at("23:30"))), [965, 995, 1000]);
+  assert.deepEqual(values(dailyGrowth(added, "utc")), [35]);
+  assert.deepEqual(values(dailyGrowth(added, "local")), [30, 5]);
+  assert.equal(dailyGrowth(added, "local")[1]?.from, at("22:00"));
+});
+
+test("the times in a message get the chosen zone", () => {
+  assert.equal(withZone("since 2026-07-01T10:00:00Z.", "local"), "since 2026-07-01 12:00:00 +02:00.");
+  assert.equal(withZone("2026-99-01T10:00:00Z", "local"), "2026-99-01T10:00:00Z");
 });

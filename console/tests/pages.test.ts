@@ -35,11 +35,30 @@ asAdmin("the stores show how far a second copy reaches", async (user) => {
     .waitFor();
 });
 
+asAdmin("the stores name the first store, and lead to the charts of a deployment", async (user) => {
+  await user.open("stores");
+  const first = user.find("region", "First store");
+  await user.sees(/^file:/, first);
+  await user.sees("working", first);
+  await user.follow("shop");
+  for (const title of ["Stored size", "Data size", "Daily growth", "Oplog rate"])
+    await user.find("img", new RegExp(`^${title}: at most [1-9]`)).waitFor();
+});
+
+asAdmin("the sidebar counts open alerts, and an alert leads to its remedy", async (user) => {
+  await shop.add("halted");
+  await servers.call("POST", "deployments/halted/schedule", { point_in_time_window_hours: 1 });
+  await user.open("alerts");
+  await user.follow("Show the trash", user.row("halted"));
+  await user.page.reload();
+  await user.find("link", /^Alerts \d+ open$/).waitFor();
+});
+
 asAdmin("an hour without input signs out", async (user) => {
   await user.page.clock.install();
   await user.page.reload();
   await user.sees("Open alerts");
-  for (const link of ["Alerts", "Cluster"]) {
+  for (const link of ["Trash", "Cluster"]) {
     await user.page.clock.fastForward("55:00");
     await user.follow(link);
   }

@@ -360,6 +360,7 @@ mod tests {
             open_alerts,
             locks: Vec::new(),
             copies: Vec::new(),
+            store: None,
         }
     }
 

@@ -43,6 +43,7 @@ export function deploymentApi(name: string) {
     rewrap: () => answerOf(POST(`${BASE}/rewrap`, { params })),
     changeSource: (body: ChangeSource) => answerOf(POST(`${BASE}/source`, { params, body })),
     setFilter: (body: NamespaceFilter) => answerOf(POST(`${BASE}/filter`, { params, body })),
+    oplog: () => answerOf(GET(`${BASE}/oplog`, { params })),
     timeline: () => answerOf(GET(`${BASE}/timeline`, { params })),
 
     takeSnapshot: () => answerOf(POST(`${BASE}/snapshots`, { params })),

@@ -3,7 +3,7 @@ import { deploymentApi } from "../api/deployment";
 import { service } from "../api/service";
 import { BrowseTab } from "../browse/BrowseTab";
 import { CompareTab } from "../browse/CompareTab";
-import { deploymentOf } from "../model/alerts";
+import { ALERTS_POLL_MS, deploymentOf } from "../model/alerts";
 import { hostsOf } from "../model/commands";
 import { behindText } from "../model/format";
 import { RestoreTab } from "../restore/RestoreTab";
@@ -17,14 +17,12 @@ import { TimelineTab } from "../timeline/TimelineTab";
 import { ActionButton, Requires } from "../ui/actions";
 import { Screen } from "../ui/layout";
 import { Loaded, Notice, Remarks, StateBadge, toneOf } from "../ui/status";
+import { GrowthTab } from "./GrowthTab";
 import { HoldsTab } from "./HoldsTab";
 import { MaintenanceTab } from "./MaintenanceTab";
 import { ScheduleTab } from "./ScheduleTab";
 import { SettingsTab } from "./SettingsTab";
 import { SnapshotsTab } from "./SnapshotsTab";
-
-/** The request surveys all deployments, so it is made less often than that for this one. */
-const ALERTS_POLL_MS = 30_000;
 
 /** A tab that `needsLink` is listed only while it is open. */
 const TABS: { title: string; View: ComponentType; right?: Right; needsLink?: boolean }[] = [
@@ -35,6 +33,7 @@ const TABS: { title: string; View: ComponentType; right?: Right; needsLink?: boo
   { title: "Rewind", View: RewindTab, right: "restore" },
   { title: "Undo", View: UndoTab, right: "restore", needsLink: true },
   { title: "Snapshots", View: SnapshotsTab },
+  { title: "Growth", View: GrowthTab },
   { title: "Schedule", View: ScheduleTab },
   { title: "Holds", View: HoldsTab },
   { title: "Maintenance", View: MaintenanceTab },

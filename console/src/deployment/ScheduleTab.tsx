@@ -16,6 +16,7 @@ const RETENTION = [
   ["daily_snapshot_retention_days", "Keep daily snapshots (days)"],
   ["weekly_snapshot_retention_weeks", "Keep weekly snapshots (weeks)"],
   ["monthly_snapshot_retention_months", "Keep monthly snapshots (months)"],
+  ["yearly_snapshot_retention_years", "Keep yearly snapshots (years)"],
 ] as const;
 
 export function ScheduleTab() {

@@ -27,6 +27,13 @@ export function formatZoned(moment: Moment, zone: Zone) {
   return `${formatTime(moment, zone)} ${offset === 0 ? "UTC" : (offset < 0 ? "-" : "+") + hours}`;
 }
 
+/** Rewrites the RFC 3339 times in a text. */
+export function withZone(text: string, zone: Zone) {
+  return text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, (time) =>
+    Number.isNaN(toMs(time)) ? time : formatZoned(time, zone),
+  );
+}
+
 export function formatCount(count: number) {
   return count.toLocaleString("en-US");
 }

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { AlertView, ChannelTest } from "../../generated/api";
 import { service } from "../api/service";
-import { deploymentOf } from "../model/alerts";
+import { deploymentOf, REMEDIES } from "../model/alerts";
 import { spaced } from "../model/format";
 import { usePoll } from "../state/requests";
 import { deploymentLink } from "../state/route";
@@ -48,27 +48,41 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
           ),
         }}
         remark={({ text, untold }) => (untold ? `${text}\nThe notification was not delivered: ${untold}` : text)}
-        actions={({ id, text, ended, acknowledged }) =>
+        actions={({ id, text, ended, acknowledged, ...alert }) =>
           !ended && (
-            <DialogButton
-              label={acknowledged === null ? "Acknowledge" : "Change comment"}
-              right="operate"
-              onSubmit={(values) => service.acknowledge({ id, comment: values.text("comment") })}
-            >
-              <p>
-                <Message>{text}</Message>
-              </p>
-              <Field
-                label="Comment"
-                name="comment"
-                required
-                hint="Say what is being done. The alert stays open until its cause is gone."
-              />
-            </DialogButton>
+            <>
+              <Remedy kind={alert.kind} subject={alert.subject} />
+              <DialogButton
+                label={acknowledged === null ? "Acknowledge" : "Change comment"}
+                right="operate"
+                onSubmit={(values) => service.acknowledge({ id, comment: values.text("comment") })}
+              >
+                <p>
+                  <Message>{text}</Message>
+                </p>
+                <Field
+                  label="Comment"
+                  name="comment"
+                  required
+                  hint="Say what is being done. The alert stays open until its cause is gone."
+                />
+              </DialogButton>
+            </>
           )
         }
       />
     </Card>
+  );
+}
+
+/** A link to the page with the button that does what the alert's command does. */
+function Remedy(alert: Pick<AlertView, "kind" | "subject">) {
+  const [name, remedy] = [deploymentOf(alert), REMEDIES[alert.kind]];
+  if (!remedy) return null;
+  return (
+    <a class="button" href={remedy.tab && name ? deploymentLink(name, remedy.tab) : `#/${remedy.page ?? ""}`}>
+      {remedy.label}
+    </a>
   );
 }
 

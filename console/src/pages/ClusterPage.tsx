@@ -60,7 +60,7 @@ function Nodes({ cluster: { cluster, node: serving, nodes, upgrade } }: { cluste
         columns={{
           Node: (node) => <Detailed detail={node.address}>Node {node.id}</Detailed>,
           State: state,
-          Role: (node) => (node.leader ? "leader" : node.voter ? "follower" : "joining"),
+          Role: (node) => (node.leader ? "leader" : node.voter ? "voter" : "joining"),
           Version: (node) => node.version,
           "Replica sets": (node) => <UserText>{node.replica_sets.join(", ") || "–"}</UserText>,
         }}

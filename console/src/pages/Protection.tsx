@@ -1,24 +1,18 @@
-import type { CopyView, LocksView } from "../../generated/api";
-import { service } from "../api/service";
-import { usePoll } from "../state/requests";
+import type { CopyView, LocksView, Status } from "../../generated/api";
 import { Card } from "../ui/layout";
 import { Table } from "../ui/lists";
-import { Loaded, Notice } from "../ui/status";
+import { Notice } from "../ui/status";
 import { Time } from "../ui/text";
 
 /** The second copies, and the object locks of all stores. */
-export function Protection() {
+export function Protection({ status: { copies = [], locks = [] } }: { status: Status }) {
   return (
-    <Loaded from={usePoll(service.status)}>
-      {({ copies = [], locks = [] }) => (
-        <>
-          {copies.map((copy) => (
-            <Copy key={copy.name} copy={copy} />
-          ))}
-          {locks.length > 0 && <Locks locks={locks} />}
-        </>
-      )}
-    </Loaded>
+    <>
+      {copies.map((copy) => (
+        <Copy key={copy.name} copy={copy} />
+      ))}
+      {locks.length > 0 && <Locks locks={locks} />}
+    </>
   );
 }
 

@@ -31,6 +31,10 @@ export function RestorePlan({ plan }: { plan: RestorePlanView }) {
           Target: <UserText>{plan.to}</UserText>,
           Server: plan.server && <UserText>{`${plan.server.address}, ${plan.server.role}`}</UserText>,
           Size: `${counted(plan.namespaces.length + plan.namespaces_left_out, "collection")}, about ${formatBytes(planBytes(plan))}`,
+          Documents:
+            (plan.rules &&
+              [plan.rules.is_filtered && "filtered", plan.rules.is_masked && "masked"].filter(Boolean).join(" and ")) ||
+            null,
           Accounts: list(plan.accounts),
           "Documents expire": list(plan.expiring),
           Drops: list(plan.dropped),

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { UndoConflict, UndoRequest, UndoView } from "../../generated/api";
+import type { Position, UndoConflict, UndoRequest, UndoView } from "../../generated/api";
 import type { Lines } from "../api/lines";
 import { hostsOf, undoCommand } from "../model/commands";
 import { shellValue } from "../model/document";
@@ -13,7 +13,7 @@ import { TypeToConfirm } from "../ui/fields";
 import { Facts } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Loaded, Notice, Remarks } from "../ui/status";
-import { Detailed, UserText } from "../ui/text";
+import { Detailed, Instant, UserText } from "../ui/text";
 import { useWriting } from "./useWriting";
 import type { StepProps } from "./Wizard";
 
@@ -24,6 +24,7 @@ interface Report {
   view: UndoView;
   conflicts: UndoConflict[];
   remarks: string[];
+  from?: Position;
   /** The end of the selection. What is written while the user reads the plan is not selected. */
   until: UndoRequest["selection"]["until"];
 }
@@ -33,6 +34,7 @@ async function receive(lines: Lines, onProgress?: (report: Report) => void) {
   let report: Report | undefined;
   for await (const line of lines) {
     if ("to" in line) found.until = { position: line.to };
+    if ("from" in line) found.from = line.from;
     if ("remark" in line) found.remarks.push(line.remark);
     if ("conflict" in line && found.conflicts.length < MAX_CONFLICTS) found.conflicts.push(line.conflict);
     if (!("undo" in line)) continue;
@@ -76,7 +78,9 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
         <Counts report={progress} label="Written" />
         <div class="row buttons">
           {back}
-          {runs.length > 0 && <UndoLink selection={{ written_by: runs }} label="Undo this undo" />}
+          {runs.length > 0 && (
+            <UndoLink selection={{ written_by: runs }} about="The writes of an undo" label="Undo this undo" />
+          )}
         </div>
       </>
     );
@@ -96,6 +100,8 @@ export function UndoReview({ request, back }: StepProps<UndoRequest>) {
       <Facts
         of={{
           Selected: `${counted(plan.view.changes, "change")} of ${counted(plan.view.documents, "document")}`,
+          After: plan.from && <Instant at={{ position: plan.from }} />,
+          "Up to": plan.until && <Instant at={plan.until} />,
           Collections: <UserText>{plan.view.namespaces.join(", ")}</UserText>,
           Sessions: plan.view.sessions?.join(", ") || null,
           Server: hostsOf(request.uri),

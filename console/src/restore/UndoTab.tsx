@@ -3,7 +3,9 @@ import type { Selection, UndoRequest } from "../../generated/api";
 import { parameter } from "../state/route";
 import { Form, type FormValues } from "../ui/Form";
 import { ListField, Select } from "../ui/fields";
+import { Facts } from "../ui/layout";
 import { Notice } from "../ui/status";
+import { Instant, UserText } from "../ui/text";
 import { SourceField } from "./RewindTab";
 import { UndoReview } from "./UndoReview";
 import { type StepProps, Wizard } from "./Wizard";
@@ -37,6 +39,22 @@ export function UndoTab() {
   );
 }
 
+/** The link can say anything, so the review shows what the daemon has selected. */
+function Chosen({ selection: { since, until, fields, filter } }: { selection: Selection }) {
+  const about = parameter("about");
+  return (
+    <Facts
+      of={{
+        Chosen: about && <UserText>{about}</UserText>,
+        Fields: !!fields?.length && <UserText>{fields.join("; ")}</UserText>,
+        Documents: filter && <UserText>{filter}</UserText>,
+        After: since && <Instant at={since} />,
+        "Up to": until && <Instant at={until} />,
+      }}
+    />
+  );
+}
+
 function Where({ request, next }: StepProps<UndoRequest>) {
   const [prefer, setPrefer] = useState<keyof typeof PREFERENCES>(request.prefer ?? "none");
   function submit({ text, list }: FormValues) {
@@ -49,6 +67,7 @@ function Where({ request, next }: StepProps<UndoRequest>) {
   }
   return (
     <Form submit="Next" onSubmit={submit}>
+      <Chosen selection={request.selection} />
       <SourceField uri={request.uri} />
       <Select
         label="If a later write changed the same field"

@@ -28,7 +28,7 @@ export function Incidents({ of }: { of: Incident[] }) {
           <p>
             <UserText>{reason}</UserText>
           </p>
-          {selection && <UndoLink selection={selection} label="Undo this incident" />}
+          {selection && <UndoLink selection={selection} about={summary} label="Undo this incident" />}
         </Notice>
       ))}
     </section>

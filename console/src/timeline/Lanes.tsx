@@ -4,6 +4,7 @@ import { formatCount, formatTime, type Moment, spaced, toMs } from "../model/for
 import { positionText } from "../model/instant";
 import { gapsOf } from "../model/viewport";
 import { timeZone } from "../state/preferences";
+import { TimeAxis } from "../ui/TimeAxis";
 import { isLoss } from "./OperationBadge";
 
 export interface Marks {
@@ -16,8 +17,6 @@ export interface Marks {
 /** Distances from the top, in pixels. Bursts stand on the bar; snapshots and holds hang below it. */
 const Y = { bar: 62, snapshots: 98, holds: 110, axis: 128, bottom: 166 };
 const BAR_HEIGHT = 22;
-/** The width of a date, with space around it. */
-const TICK_PIXELS = 120;
 /** The narrowest mark that can be seen and clicked. */
 const MARK_PIXELS = 6;
 
@@ -45,7 +44,7 @@ export function Lanes({ marks: { ranges, snapshots, holds, bursts = [] }, scale,
   const layered = bursts.toSorted((a, b) => Number(isLoss(a.operation)) - Number(isLoss(b.operation)));
   return (
     <svg width="100%" height={Y.bottom} aria-hidden="true">
-      <Axis scale={scale} width={width} />
+      <TimeAxis scale={scale} width={width} y={Y.axis} />
       <rect class="track" width={width} y={Y.bar} height={BAR_HEIGHT} />
       {ranges.map(bar("range", "Restorable"))}
       {gapsOf(ranges).map(bar("gap", "Gap"))}
@@ -87,29 +86,5 @@ export function Lanes({ marks: { ranges, snapshots, holds, bursts = [] }, scale,
       ))}
       {selected !== undefined && <path class="cursor" d={`M${x(selected)} ${Y.axis}V8l-4 -6h8l-4 6`} />}
     </svg>
-  );
-}
-
-function Axis({ scale, width }: Pick<Props, "scale" | "width">) {
-  const ticks = scale
-    .ticks(Math.max(2, width / TICK_PIXELS))
-    .filter((tick) => tick.getMilliseconds() === 0)
-    .map((tick) => {
-      const [day, clock] = formatTime(tick.getTime(), timeZone.value).split(" ");
-      return { x: scale(tick), day, clock };
-    });
-  const showsDays = ticks.every(({ clock }) => clock === "00:00:00");
-  const anchor = (x: number) => (x < TICK_PIXELS / 3 ? "start" : x > width - TICK_PIXELS / 3 ? "end" : "middle");
-  return (
-    <>
-      <line x2={width} y1={Y.axis} y2={Y.axis} />
-      {ticks.map(({ x, day, clock }, index) => (
-        <g key={x} transform={`translate(${x})`} text-anchor={anchor(x)}>
-          <line y2={Y.axis + 4} />
-          <text y={Y.axis + 17}>{showsDays ? day : clock}</text>
-          {!showsDays && day !== ticks[index - 1]?.day && <text y={Y.axis + 31}>{day}</text>}
-        </g>
-      ))}
-    </>
   );
 }

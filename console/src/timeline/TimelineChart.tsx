@@ -1,9 +1,10 @@
 import { scaleTime, scaleUtc } from "d3-scale";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { formatZoned, toMs } from "../model/format";
 import { positionText } from "../model/instant";
 import { type Viewport, zoomed } from "../model/viewport";
 import { timeZone } from "../state/preferences";
+import { useWidth } from "../ui/useWidth";
 import { Lanes, type Marks } from "./Lanes";
 
 /** A pointer that moves less than this clicks, and does not drag. */
@@ -17,17 +18,6 @@ interface Props {
   onViewport: (viewport: Viewport) => void;
   selected?: number;
   onSelect: (instant: string) => void;
-}
-
-function useWidth() {
-  const element = useRef<HTMLDivElement>(null);
-  const [width, setWidth] = useState(0);
-  useLayoutEffect(() => {
-    const observer = new ResizeObserver(() => setWidth(element.current?.clientWidth ?? 0));
-    if (element.current) observer.observe(element.current);
-    return () => observer.disconnect();
-  }, []);
-  return [element, width] as const;
 }
 
 /** The timeline as a slider for pointer and keyboard. `Lanes` draws it. */

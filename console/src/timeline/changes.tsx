@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { Burst, ChangesRequest, DocumentDiff, Selection } from "../../generated/api";
 import { collect } from "../api/lines";
 import { DocumentView } from "../browse/DocumentView";
-import { formatCount, formatSpan } from "../model/format";
+import { formatCount, formatSpan, spaced } from "../model/format";
 import { comparePositions, parseInstant, positionText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
 import { timeZone } from "../state/preferences";
@@ -41,10 +41,11 @@ export function ChangeSearch({ onSearch }: { onSearch: (request: ChangesRequest)
   );
 }
 
-export function UndoLink({ selection, label }: { selection: Selection; label: string }) {
+/** `about` says what was chosen, since an incident's selection is only an id. */
+export function UndoLink({ selection, about, label }: { selection: Selection; about: string; label: string }) {
   const { name } = useDeployment();
   return (
-    <a class="button" href={deploymentLink(name, "undo", { selection: JSON.stringify(selection) })}>
+    <a class="button" href={deploymentLink(name, "undo", { selection: JSON.stringify(selection), about })}>
       {label}
     </a>
   );
@@ -123,7 +124,13 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
     return (
       operation !== "create" && (
         <>
-          {selection && <UndoLink selection={selection} label="Undo" />}
+          {selection && (
+            <UndoLink
+              selection={selection}
+              about={`${formatCount(burst.count)} × ${spaced(operation)} in ${namespace}`}
+              label="Undo"
+            />
+          )}
           {isOfDocuments(burst) && (
             <button type="button" aria-haspopup="dialog" onClick={() => setOpened(burst)}>
               Example

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { At } from "../../generated/api";
-import { counted, formatTime, formatZoned, type Moment, toMs } from "../model/format";
+import { counted, formatTime, formatZoned, type Moment, toMs, withZone } from "../model/format";
 import { instantText, positionText } from "../model/instant";
 import { timeZone } from "../state/preferences";
 
@@ -23,11 +23,13 @@ export function UserText({ children: text }: { children: string }) {
   );
 }
 
-/** A message of a daemon, which has commands in backquotes. */
+/** A message of a daemon, which has commands in backquotes. Its other times get the chosen zone. */
 export function Message({ children: text }: { children: string }) {
   return (
     <bdi dir="ltr">
-      {text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}
+      {text
+        .split(/`([^`]+)`/)
+        .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : withZone(part, timeZone.value)))}
     </bdi>
   );
 }

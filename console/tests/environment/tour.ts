@@ -49,12 +49,8 @@ export async function tour(
     () => user.sees("staging"),
   );
   await stop("timeline", tab("timeline"), () => user.page.locator("svg .loss").last().click());
-  await stop(
-    "undo-review",
-    () => user.follow("Undo", user.row("shop.orders", "update")),
-    connect(source.uri),
-    next("Review"),
-  );
+  await stop("undo-where", () => user.follow("Undo", user.row("shop.orders", "update")));
+  await stop("undo-review", connect(source.uri), next("Review"));
   await stop("browse", tab("browse"), () => user.type("Filter", "{ _id: { $lt: 4 } }"), press("Find"));
   await stop("versions", press("History"));
   await stop("compare-to", tab("compare"), next("What"), next("To"));
@@ -77,7 +73,7 @@ export async function tour(
   await stop("snapshots", tab("snapshots"));
   await stop("snapshot-deletion", () => user.press("Delete"));
   await stop("calendar", press("Close"), press("Calendar"));
-  for (const name of ["schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
+  for (const name of ["growth", "schedule", "holds", "maintenance", "settings"]) await stop(name, tab(name));
   for (const name of ["restores", "alerts", "trash", "agents", "stores", "keys", "audit"])
     await stop(name, () => user.open(name));
   await stop(

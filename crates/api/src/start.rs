@@ -238,7 +238,12 @@ async fn enrol(
 /// Translates the settings for the actors.
 fn tuned(settings: &Settings) -> Tuning {
     Tuning {
+        store_uris: (
+            settings.store.to_string(),
+            settings.oplog_store.as_ref().map(ToString::to_string),
+        ),
         oplog_interval_ms: settings.oplog_interval_ms,
+        window_image_entries: settings.window_image_entries,
         memtable_bytes: settings.memtable_budget_bytes,
         block_cache_bytes: settings.block_cache_bytes,
         snapshot_interval_s: settings.snapshot_interval_seconds,

@@ -107,9 +107,12 @@ impl StatusViews {
         for id in self.ctx.sets_of(name) {
             let set = self.ownership.to_read(&id).await?;
             let (_, record) = set.record()?;
-            for incarnation in (1..=record.incarnation.0).map(Incarnation) {
+            let mut by_incarnation: BTreeMap<Incarnation, Vec<Base>> = BTreeMap::new();
+            for base in bases(&state, &id, &record) {
+                by_incarnation.entry(base.incarnation).or_default().push(base);
+            }
+            for (incarnation, all) in by_incarnation {
                 let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
-                let all = bases(&state, &id, &record);
                 let whole = all.iter().filter(|base| !base.is_damaged()).cloned().collect();
                 let whole = offered(whole, incarnation, &oplog);
                 let view = |(range, damaged)| TimelineRange {

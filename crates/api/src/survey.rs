@@ -19,7 +19,9 @@ use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
-use headwater_protocol::admin::{AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, TroubleView};
+use headwater_protocol::admin::{
+    AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, StoreView, TroubleView,
+};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::locks::LocksView;
 use headwater_restore::plan::ContiguousRange;
@@ -247,7 +249,24 @@ impl StatusViews {
             open_alerts,
             locks: locks.collect(),
             copies: crate::copies::views(&state, self.peers.leader_now_ms()),
+            store: Some(self.store_view(&state)),
         })
+    }
+
+    fn store_view(&self, state: &State) -> StoreView {
+        let (uri, oplog_uri) = self.ctx.tuning.store_uris.clone();
+        let own = history::conditions(state).filter(|(subject, _)| subject == history::FIRST_STORE);
+        let problems = self
+            .store
+            .conditions()
+            .into_iter()
+            .chain(own.map(|(_, condition)| condition));
+        StoreView {
+            uri,
+            oplog_uri,
+            problems: problems.map(|condition| condition.reason).collect(),
+            warning: self.ctx.store_health.rejection(),
+        }
     }
 
     /// The status that the owner reports, with `true`. If the owner does not answer, what this node can see, with `false`.

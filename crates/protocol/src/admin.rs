@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::position::Position;
 pub use crate::restores::*;
+pub use crate::rules::*;
 
 /// A deployment to back up.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -448,6 +449,35 @@ pub struct Status {
     /// The second copies; empty without the setting `store.copies`.
     #[serde(default)]
     pub copies: Vec<crate::copies::CopyView>,
+    /// The first store, as the node that answers sees it; missing for a key that covers only some deployments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreView>,
+}
+
+/// The first store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StoreView {
+    /// Its address, without credentials.
+    pub uri: String,
+    /// The address of the oplog's store, if that is another one.
+    pub oplog_uri: Option<String>,
+    /// Why it cannot be used, for people; empty if it works.
+    pub problems: Vec<String>,
+    /// What it rejects although backups go on, such as deletions.
+    pub warning: Option<String>,
+}
+
+/// How much oplog was stored in a span of time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OplogAmount {
+    /// The first second of the span, since 1970.
+    pub from: u32,
+    /// The second after its last one.
+    pub to: u32,
+    /// The stored bytes of all replica sets.
+    pub bytes: u64,
 }
 
 /// The state of the backup of a deployment.

@@ -8,8 +8,9 @@ use headwater_model::NamespaceFilter;
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::{ActorsQuery, NodeActors};
 use headwater_protocol::admin::{
-    AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, RestoreOrder, RestorePlanView,
-    RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery, Timeline,
+    AddDeployment, ChangeSource, ClusterView, DeleteSnapshotQuery, DeploymentView, OplogAmount, RestoreOrder,
+    RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery,
+    Timeline,
 };
 use headwater_protocol::agent::{Accepted, Refusal};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
@@ -94,6 +95,7 @@ fn schemas() -> Map<String, Value> {
             SourceChanged,
             Rewrapped,
             Timeline,
+            OplogAmount,
             SnapshotView,
             ScheduleView,
             HoldsView,

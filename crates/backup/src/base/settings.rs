@@ -29,6 +29,8 @@ pub struct Tuning {
     pub block_cache_bytes: usize,
     /// Seconds between recovery images of a head that changes.
     pub recovery_image_seconds: u64,
+    /// Oplog entries after which a recovery image is kept for the point-in-time window; 0 for none.
+    pub window_image_entries: u64,
     /// The age at which agents close an oplog slice; `None` for what suits the store.
     pub oplog_interval_ms: Option<u64>,
     /// Seconds between scheduled snapshots of a deployment that was added without an interval of its own.
@@ -45,6 +47,8 @@ pub struct Tuning {
     pub node_timeouts: NodeTimeouts,
     /// The MongoDB replica sets that hold the stores. None of them may be a source.
     pub backing_sets: Vec<BackingSet>,
+    /// The addresses of the store, and of the oplog's if that is another one, without credentials.
+    pub store_uris: (String, Option<String>),
     /// Why the store cannot be shared with another daemon, if it cannot.
     pub unshareable: Option<String>,
     /// When slices of stored oplog are merged.
@@ -101,6 +105,7 @@ impl Default for Tuning {
             memtable_bytes: limits::MEMTABLE_BUDGET_BYTES,
             block_cache_bytes: limits::BLOCK_CACHE_BYTES,
             recovery_image_seconds: 60,
+            window_image_entries: limits::WINDOW_IMAGE_ENTRIES,
             oplog_interval_ms: None,
             // Every six hours, as in Ops Manager.
             snapshot_interval_s: 6 * 3600,
@@ -128,6 +133,7 @@ impl Default for Tuning {
             machine: None,
             metrics: Metrics::default(),
             channels: Channels::default(),
+            store_uris: (String::new(), None),
             unshareable: None,
             keyring: Keyring::default(),
             encrypt: false,

@@ -59,5 +59,6 @@ async fn status(request: Authorized) -> Answer<Status> {
     status.open_alerts.retain(|alert| caller.covers_subject(&alert.subject));
     status.copies.retain(|_| caller.scope.is_empty());
     status.locks.retain(|_| caller.scope.is_empty());
+    status.store.take_if(|_| !caller.scope.is_empty());
     Ok(status)
 }

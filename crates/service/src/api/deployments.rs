@@ -2,7 +2,9 @@
 
 use headwater_cluster::Command;
 use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView, Rewrapped, SourceChanged, Timeline};
+use headwater_protocol::admin::{
+    AddDeployment, ChangeSource, DeploymentView, OplogAmount, Rewrapped, SourceChanged, Timeline,
+};
 use headwater_protocol::agent::Accepted;
 
 use crate::access::Authorized;
@@ -24,6 +26,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/resync", Operate, "deployment resync", "Starts a new initial sync.", resync),
         post("/api/v1/deployments/{name}/rewrap", Operate, "key rotate", "Encrypts the data key of a deployment with the current master key.", rewrap),
         get("/api/v1/deployments/{name}/timeline", View, "timeline", "Shows which points in time can be restored.", timeline),
+        get("/api/v1/deployments/{name}/oplog", View, "timeline oplog", "Shows how much oplog is stored, by time.", oplog),
     ]
 }
 
@@ -104,4 +107,8 @@ async fn rewrap(request: Authorized) -> Answer<Rewrapped> {
 
 async fn timeline(request: Authorized) -> Answer<Timeline> {
     Ok(request.api.status.timeline(&request.deployment()?).await?)
+}
+
+async fn oplog(request: Authorized) -> Answer<Vec<OplogAmount>> {
+    Ok(request.api.status.oplog_amounts(&request.deployment()?).await?)
 }
