@@ -4,9 +4,7 @@ mod access;
 mod agent;
 mod alerts;
 mod apply;
-mod archive;
 mod build_indexes;
-mod check;
 mod cluster;
 mod complete;
 mod daemon;
@@ -22,7 +20,6 @@ mod hold;
 #[cfg(test)]
 mod interfaces;
 mod key;
-mod key_export;
 mod losses;
 mod man_pages;
 mod mongod;
@@ -31,12 +28,10 @@ mod past;
 mod preview;
 mod progress;
 mod quickstart;
-mod recover;
 mod restore;
 mod restores;
 mod schedule;
 mod snapshot;
-mod snapshot_delete;
 mod snapshot_id;
 mod status;
 mod store;
@@ -49,7 +44,6 @@ mod timeline;
 mod trash;
 mod typed;
 mod uri;
-mod verification;
 mod verify;
 mod waiting;
 
@@ -134,10 +128,10 @@ enum Command {
     Verify(verify::Verify),
     /// Former name of `verify data`
     #[command(hide = true)]
-    Check(check::Check),
+    Check(verify::data::Check),
     /// Former name of `verify restore`
     #[command(name = "proof", subcommand, hide = true)]
-    RestoreVerification(verification::RestoreVerification),
+    RestoreVerification(verify::restore::RestoreVerification),
     /// Find documents as they were at a point in time
     Query(past::query::Query),
     /// Serve a point in time as a read-only MongoDB, for mongosh, Compass and mongodump
@@ -279,9 +273,9 @@ fn run(cli: Cli) -> Outcome {
         Command::Trash(trash) => ask(global, trash, trash::Trash::run),
         Command::Alerts(alerts) => ask(global, alerts, alerts::Alerts::run),
         Command::Verify(verify) => ask(global, verify, verify::Verify::run),
-        Command::Check(check) => ask(global, check, check::Check::run),
-        Command::RestoreVerification(verification::RestoreVerification::Run(tested)) => {
-            ask(global, tested, verification::Tested::run)
+        Command::Check(check) => ask(global, check, verify::data::Check::run),
+        Command::RestoreVerification(verify::restore::RestoreVerification::Run(tested)) => {
+            ask(global, tested, verify::restore::Tested::run)
         }
         Command::Query(query) => read(global, store, query, past::query::Query::run),
         Command::Open(open) => read(global, store, open, past::open::Open::run),

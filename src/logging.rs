@@ -48,21 +48,42 @@ fn colours() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// A directive for `headwater_actors` also applies to the crates that were a part of it up to release 0.2.0.
+/// Crates of earlier releases, with those that have parts of them now.
+const FORMER_CRATES: [(&str, &[&str]); 3] = [
+    (
+        "actors",
+        &[
+            "api", "backup", "node", "peers", "restorer", "check", "copy", "recovery",
+        ],
+    ),
+    ("backup", &["node", "peers", "restorer", "check", "copy", "recovery"]),
+    ("restore", &["past"]),
+];
+
+/// A directive for a crate also applies to those that were a part of it.
 fn with_parts(filter: &str) -> String {
-    const WHOLE: &str = "headwater_actors";
-    let of_whole = filter
-        .split(',')
-        .filter_map(|directive| directive.trim().strip_prefix(WHOLE));
-    let parts = of_whole.map(|rest| format!("headwater_api{rest},headwater_backup{rest},"));
-    parts.collect::<String>() + filter
+    let mut added = String::new();
+    for (former, parts) in FORMER_CRATES {
+        let name = format!("headwater_{former}");
+        let levels = filter.split(',').filter_map(|one| one.trim().strip_prefix(&name));
+        for level in levels.filter(|rest| !rest.starts_with(char::is_alphabetic)) {
+            added.extend(parts.iter().map(|part| format!("headwater_{part}{level},")));
+        }
+    }
+    added + filter
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn the_former_name_of_the_engine_still_selects_its_log() {
-        let wanted = "headwater_api=debug,headwater_backup=debug,info,headwater_actors=debug";
-        assert_eq!(super::with_parts("info,headwater_actors=debug"), wanted);
+        let all = super::with_parts("info,headwater_actors=debug");
+        assert!(all.starts_with("headwater_api=debug,headwater_backup=debug,headwater_node=debug,"));
+        assert!(all.ends_with(",info,headwater_actors=debug"));
+        assert_eq!(
+            super::with_parts("headwater_restore"),
+            "headwater_past,headwater_restore"
+        );
+        assert_eq!(super::with_parts("headwater_restorer=info"), "headwater_restorer=info");
     }
 }

@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_backup::recovery::{
-    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
-    detect_running_cluster, plan_recovery, scan_store,
-};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_cluster::{Control, Identity};
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::DeploymentName;
+use headwater_recovery::{
+    EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
+    detect_running_cluster, plan_recovery, scan_store,
+};
 use headwater_store::backend::open::{self, Access, Opened};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_backup::base::channels::{Channel, Channels, NotifyError};
+use headwater_node::channels::{Channel, Channels, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use parking_lot::Mutex;
 use rand::Rng;

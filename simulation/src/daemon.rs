@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_api::{Api, Environment, StartOptions};
-use headwater_backup::base::settings::{GroomRules, Tuning};
 use headwater_cluster::{Addresses, Control, Program};
 use headwater_config::{Settings, Sources};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::real::TlsAcceptor;
 use headwater_host::{ExitReason, Host, Kv};
 use headwater_model::{BackupState, KeyRole};
+use headwater_node::settings::{GroomRules, Tuning};
 use headwater_protocol::admin::Status;
 use headwater_protocol::internal::ClusterKey;
 use headwater_store::backend::bucket::S3Bucket;

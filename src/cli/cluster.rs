@@ -1,5 +1,7 @@
 //! `headwater cluster`: the daemons that share the backups.
 
+pub mod recover;
+
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -9,7 +11,7 @@ use headwater_protocol::actors::{ActorView, NodeActors};
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
 use serde_json::json;
 
-use crate::cli::recover::Recover;
+use crate::cli::cluster::recover::Recover;
 use crate::cli::{complete, preview};
 use crate::confirm;
 use crate::output::{Format, counted, table};

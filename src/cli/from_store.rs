@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use headwater_api::Api;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::settings::Tuning;
-use headwater_backup::recovery::plan::Report;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, file_fault};
 use headwater_model::{DeploymentName, KeyRole, Ts};
+use headwater_node::context::NodeContext;
+use headwater_node::settings::Tuning;
 use headwater_protocol::internal::ClusterKey;
+use headwater_recovery::plan::Report;
 use headwater_service::{Listen, PeerEndpoint};
 use headwater_store::backend::open::Access;
 

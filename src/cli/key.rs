@@ -1,5 +1,7 @@
 //! `headwater key`: master keys of encryption at rest.
 
+mod export;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -15,7 +17,7 @@ use headwater_protocol::trash::TrashView;
 use headwater_store::sealed::key_file;
 use serde::Serialize;
 
-use crate::cli::key_export::Export;
+use crate::cli::key::export::Export;
 use crate::cli::{trash, typed};
 use crate::keys::{self, NewFile};
 use crate::output::{Format, table};

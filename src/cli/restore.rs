@@ -1,5 +1,6 @@
 //! `headwater restore`: restores data as they were at a point in time.
 
+pub mod archive;
 mod dbpath;
 mod dbpath_result;
 mod follow;
@@ -24,9 +25,9 @@ use headwater_protocol::redact;
 use headwater_restore::search::SEARCH_INDEX;
 use tokio::time::Instant;
 
-use crate::cli::archive::Sink;
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
+use crate::cli::restore::archive::Sink;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, snapshot_id, typed};
 use crate::output::Format;

@@ -1,5 +1,7 @@
 //! `headwater snapshot`: takes, lists and deletes snapshots.
 
+mod delete;
+
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
@@ -10,7 +12,7 @@ use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::SnapshotChange;
 
 use crate::cli::from_store::FromStore;
-use crate::cli::snapshot_delete::Delete;
+use crate::cli::snapshot::delete::Delete;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
 use crate::output::{Format, bytes, counted, pairs, table, warning};

@@ -6,13 +6,13 @@ mod reclaim;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use headwater_backup::store_move::{Move, MoveError};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome, exit_of};
 use headwater_config::keys as settings_keys;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
+use headwater_store::store_move::{Move, MoveError};
 use serde::Serialize;
 
 use crate::cli::global::Global;

@@ -1,12 +1,15 @@
 //! `headwater verify`: whether backups are intact, equal to their source, and can be restored. `check` and `proof` are
 //! its former names.
 
+pub mod data;
+pub mod restore;
+
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 
-use crate::cli::check::{Compared, Past, Stored};
-use crate::cli::verification::Tested;
+use crate::cli::verify::data::{Compared, Past, Stored};
+use crate::cli::verify::restore::Tested;
 use crate::output::Format;
 
 /// Verify that backups are intact and can be restored.

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use headwater_backup::base::machine::Machine;
 use headwater_config::{MasterKeySource, Settings};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, StoreUri, WrappedKey};
+use headwater_node::machine::Machine;
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_store::objects::Objects;
 

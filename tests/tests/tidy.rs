@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 26] = [
+const CRATES: [(&str, &[&str]); 33] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -30,33 +30,79 @@ const CRATES: [(&str, &[&str]); 26] = [
     ("cluster", &["model", "host"]),
     ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
     (
-        "backup",
+        "past",
         &[
-            "model", "block", "cluster", "head", "host", "mongo", "oplog", "protocol", "restore", "store",
+            "head", "model", "mongo", "oplog", "protocol", "query", "restore", "store",
         ],
     ),
-    ("actors", &["model", "backup", "cluster", "host", "protocol", "store"]),
+    (
+        "node",
+        &["cluster", "head", "host", "model", "protocol", "restore", "store"],
+    ),
+    (
+        "backup",
+        &[
+            "block", "cluster", "head", "host", "model", "node", "oplog", "protocol", "restore", "store",
+        ],
+    ),
+    (
+        "peers",
+        &["backup", "cluster", "host", "model", "node", "protocol", "store"],
+    ),
+    (
+        "restorer",
+        &[
+            "backup", "cluster", "head", "host", "model", "mongo", "node", "oplog", "protocol", "restore", "store",
+        ],
+    ),
+    (
+        "check",
+        &[
+            "backup", "cluster", "head", "model", "node", "oplog", "protocol", "restore", "restorer", "store",
+        ],
+    ),
+    (
+        "recovery",
+        &["backup", "cluster", "head", "host", "model", "node", "peers", "store"],
+    ),
+    (
+        "copy",
+        &[
+            "backup", "cluster", "head", "model", "node", "oplog", "peers", "recovery", "restore", "restorer", "store",
+        ],
+    ),
+    (
+        "actors",
+        &[
+            "backup", "check", "cluster", "copy", "host", "model", "node", "peers", "protocol", "recovery", "restorer",
+            "store",
+        ],
+    ),
     (
         "api",
         &[
-            "model", "actors", "backup", "cluster", "config", "host", "mongo", "protocol", "restore", "store",
+            "actors", "backup", "cluster", "config", "copy", "host", "model", "mongo", "node", "oplog", "past",
+            "peers", "protocol", "restore", "restorer", "store",
         ],
     ),
-    ("service", &["model", "api", "backup", "cluster", "host", "protocol"]),
+    (
+        "service",
+        &["model", "host", "peers", "protocol", "api", "cluster", "restorer"],
+    ),
     ("client", &["model", "cluster", "config", "host", "protocol"]),
-    ("notify", &["model", "backup", "client", "config", "host", "protocol"]),
+    ("notify", &["client", "config", "host", "model", "node", "protocol"]),
     (
         "simulation",
         &[
-            "model", "agent", "api", "backup", "block", "cluster", "config", "head", "host", "oplog", "protocol",
-            "restore", "service", "store",
+            "block", "model", "host", "node", "protocol", "recovery", "store", "head", "restore", "cluster", "api",
+            "config", "agent", "service",
         ],
     ),
     (
         "headwater",
         &[
-            "agent", "api", "backup", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "notify",
-            "protocol", "query", "restore", "service", "store", "wire",
+            "agent", "api", "backup", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "node",
+            "notify", "protocol", "recovery", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "xtask"]),
@@ -100,18 +146,9 @@ const FOLDERS: [(&str, Layers); 2] = [
     (
         "crates/backup/src/",
         &[
-            ("base", &[]),
-            ("history", &["base"]),
-            ("replica_set", &["base", "history"]),
-            ("restores", &["base", "replica_set"]),
-            ("tasks", &["base", "history", "replica_set", "restores"]),
-            ("node", &["base", "history", "replica_set"]),
-            ("catalog", &["base", "history"]),
-            ("copy", &["base", "history", "restores", "node", "catalog"]),
-            ("notifier", &["base"]),
-            ("join", &["node"]),
-            ("recovery", &["base", "replica_set", "catalog", "join"]),
-            ("store_move", &[]),
+            ("oplog_gaps", &[]),
+            ("replica_set", &[]),
+            ("tasks", &["oplog_gaps", "replica_set"]),
         ],
     ),
 ];
@@ -127,7 +164,10 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("openraft", &["cluster"]),
     ("bincode", &["cluster"]),
     ("sled", &["host"]),
-    ("mongodb", &["agent", "mongo", "restore", "store", "testkit", "tests"]),
+    (
+        "mongodb",
+        &["agent", "mongo", "past", "restore", "store", "testkit", "tests"],
+    ),
     ("object_store", &["store", "simulation"]),
     ("ring", &["store", "tests", "wire"]),
     ("rustls", &["host"]),

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use futures::stream;
-use headwater_backup::base::work::Fault;
 use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
-use headwater_backup::tasks::check::{CheckWork, Reach};
+use headwater_check::{CheckWork, Reach};
+use headwater_node::work::Fault;
 use headwater_protocol::comparison::CompareReport;
 use tokio::sync::{oneshot, watch};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use actix::{Actor, Context, Handler, Message};
 use async_trait::async_trait;
-use headwater_backup::base::work::Fault;
 use headwater_backup::replica_set::head_requests::{HeadOwner, ImageRequest, ReadRequest, RepairRequest};
 use headwater_backup::tasks::oplog_apply::OplogApplyWork;
+use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{ControlChanged, Link, Place, Role, Steps, Supervised};

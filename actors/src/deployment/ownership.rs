@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_backup::base::context::NodeContext;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::replica_set::head_requests::HeadOwner;
 use headwater_cluster::ReplicaSet;
 use headwater_host::Lane;
 use headwater_model::{Epoch, ReplicaSetId};
+use headwater_node::context::NodeContext;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareReport};
 use headwater_store::objects::StoreError;

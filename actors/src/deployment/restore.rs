@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context, Handler};
-use headwater_backup::base::work::Fault;
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_backup::tasks::restore::RestoreWork;
+use headwater_node::work::Fault;
+use headwater_restorer::runner::RestoreWork;
 
 use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::Fault;
 use headwater_backup::tasks::retention::RetentionWork;
+use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{Place, Role, Steps, Supervised};

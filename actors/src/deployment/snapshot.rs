@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context, Handler};
-use headwater_backup::base::work::Fault;
 use headwater_backup::tasks::snapshot::SnapshotWork;
+use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};

@@ -9,10 +9,10 @@ use actix::{Actor, Context, Handler};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::ReplicaSet;
 use headwater_host::{ExitReason, TaskEnded};
 use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
+use headwater_node::work::{Fault, NextStep, Work};
 use headwater_store::objects::StoreError;
 use tokio::time::Instant;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context, Handler, Message};
-use headwater_backup::base::work::Fault;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::tasks::initial_sync::SyncWork;
+use headwater_node::work::Fault;
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;

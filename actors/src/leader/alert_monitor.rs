@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use actix::{Actor, Context};
 use futures::TryFutureExt;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::submit::submit;
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::notifier::Notifier;
 use headwater_cluster::Command;
 use headwater_cluster::alerts::{self, AlertInputs};
+use headwater_node::context::NodeContext;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
 
 use crate::node::Upcall;
+use crate::notifier::Notifier;
 use crate::tree::{Place, Role, Steps, Supervised};
 
 /// How often everything is checked. Ops Manager does so every minute. A large cluster without trouble waits longer, up to

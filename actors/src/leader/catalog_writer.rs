@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::catalog::writer::WrittenCatalog;
+use headwater_node::context::NodeContext;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_recovery::catalog::writer::WrittenCatalog;
 
 use crate::tree::{Place, Role, Steps, Supervised};
 

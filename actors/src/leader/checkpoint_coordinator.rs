@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_backup::tasks::snapshot::new_id;
 use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, Stage};
 use headwater_model::{DeploymentName, SnapshotId};
+use headwater_node::context::NodeContext;
+use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
 
 use crate::leader::{Leadership, submit_plan};

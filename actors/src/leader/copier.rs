@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::copies::CopyTarget;
-use headwater_backup::base::work::Fault;
-use headwater_backup::copy::CopyWork;
+use headwater_copy::CopyWork;
+use headwater_node::context::NodeContext;
+use headwater_node::copies::CopyTarget;
+use headwater_node::work::Fault;
 
 use crate::tree::{Place, Role, Steps, Supervised};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::needs::needs;
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::levels;
+use headwater_node::context::NodeContext;
+use headwater_node::needs::needs;
+use headwater_node::work::{Fault, NextStep, Work};
 use headwater_store::release;
 
 use crate::leader::{Leadership, submit_plan};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::work::Fault;
-use headwater_backup::node::locks::LockWork;
+use headwater_node::context::NodeContext;
+use headwater_node::work::Fault;
 
+use crate::leader::locks::LockWork;
 use crate::tree::{Place, Role, Steps, Supervised};
 
 pub(crate) struct LockKeeper(Steps<LockWork>);

@@ -7,8 +7,10 @@ mod checkpoint_coordinator;
 mod copier;
 mod feature_level;
 mod lock_keeper;
+pub mod locks;
 pub(crate) mod scheduler;
 pub(crate) mod supervisor;
+pub mod trash;
 mod trash_keeper;
 
 use std::sync::Arc;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::{Command, NodeId, leases, placement};
 use headwater_model::limits;
+use headwater_node::work::{Fault, NextStep, Work};
 use tokio::sync::oneshot;
 
 use crate::leader::submit_plan;

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::copy::CopyWork;
-use headwater_backup::node::locks::LockWork;
 use headwater_cluster::alerts::AlertInputs;
+use headwater_copy::CopyWork;
 use headwater_host::Lane;
+use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::copier::Copier;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
+use crate::leader::locks::LockWork;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
 use crate::tree::{Child, Place, Role, Steps, Subject, Supervised};

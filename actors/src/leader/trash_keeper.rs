@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::work::Fault;
-use headwater_backup::node::trash::TrashWork;
+use headwater_node::context::NodeContext;
+use headwater_node::work::Fault;
 
+use crate::leader::trash::TrashWork;
 use crate::tree::{Place, Role, Steps, Supervised};
 
 pub(crate) struct TrashKeeper(Steps<TrashWork>);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Message};
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::node::agents::KnownAgents;
 use headwater_cluster::alerts::Condition;
 use headwater_model::DeploymentName;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_peers::agents::KnownAgents;
 use headwater_protocol::agent::{OrdersRequest, SourceTrial, SourceTried};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
+use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::tree::{Place, Role, Steps, Supervised};
 

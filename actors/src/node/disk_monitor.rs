@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::{Fault, NextStep, Work};
+use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::node::failure_detector::Peers;
 use crate::tree::{Place, Role, Steps, Supervised};

@@ -9,12 +9,13 @@ use actix::{Actor, Context, Handler, Message};
 use futures::future::{LocalBoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::node::rpc::{self, PeerRequest, Pinged, Pong};
-use headwater_backup::node::sightings::Sightings;
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
 use headwater_cluster::{Addresses, NodeId, Program};
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_peers::rpc;
+use headwater_peers::rpc::{PeerRequest, Pinged, Pong};
+use headwater_peers::sightings::Sightings;
 use tokio::sync::watch;
 
 use crate::leader::Leadership;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::notifier::Notifier;
 use headwater_cluster::{Command, Level, State, alerts, apply};
+use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
 
 use crate::leader::AlertMonitor;
 use crate::node::Node;
+use crate::notifier::Notifier;
 use crate::tree::{Place, Role, Steps, Supervised};
 
 /// A fraction of the shortest `alerts.nodeDown`.

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use headwater_backup::base::context::NodeContext;
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_backup::restores::is_to_archive;
 use headwater_cluster::{NodeId, RestoreState, State};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
+use headwater_node::context::NodeContext;
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restorer::is_to_archive;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::deployment::restore::Restore;

@@ -10,15 +10,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::submit::submit;
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::node::rpc::{PeerRequest, ask};
-use headwater_backup::node::trash::protect_new_cluster;
 use headwater_cluster::{Addresses, Command, Control, NodeId, ReplicaSet, Response};
 use headwater_model::Epoch;
+use headwater_node::context::NodeContext;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_peers::rpc::{PeerRequest, ask};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
+use crate::leader::trash::protect_new_cluster;
 use crate::node::Duties;
 use crate::node::supervisor::NodeSupervisor;
 use crate::tree::{ControlChanged, Link, Place, Role, Steps, Supervised};

@@ -14,12 +14,12 @@ mod supervisor;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use headwater_backup::base::context::NodeContext;
 use headwater_cluster::Addresses;
 use headwater_cluster::alerts::{Alert, AlertInputs};
 use headwater_cluster::persistent_map::PersistentMap;
 use headwater_host::Lane;
 use headwater_host::real::TlsAcceptor;
+use headwater_node::context::NodeContext;
 use headwater_protocol::agent::Refusal;
 use headwater_store::objects::Objects;
 use parking_lot::Mutex;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use actix::{Actor, Context};
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_host::Host;
+use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::tree::{Place, Role, Steps, Supervised};
 

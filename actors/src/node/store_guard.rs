@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context};
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::submit::ask_checks;
-use headwater_backup::base::work::{Fault, NextStep, Work};
-use headwater_backup::history;
-use headwater_backup::node::store_conditions;
 use headwater_cluster::alerts::Condition;
 use headwater_cluster::integrity::CheckKind;
 use headwater_host::ExitReason;
+use headwater_node::context::NodeContext;
+use headwater_node::submit::ask_checks;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::{history, store_conditions};
 use headwater_store::health::StoreTrouble;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership::{self, ClusterTraces};

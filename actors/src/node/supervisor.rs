@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message};
 use futures::stream;
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_cluster::{Control, State};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, Epoch};
+use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
 
 use crate::deployment::supervisor::DeploymentSupervisor;

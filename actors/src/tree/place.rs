@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_backup::base::metrics::{ActorMetrics, Metrics};
-use headwater_backup::base::work::Fault;
 use headwater_cluster::times::rfc3339;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, ReplicaSetId, readable, redact};
+use headwater_node::metrics::{ActorMetrics, Metrics};
+use headwater_node::work::Fault;
 use headwater_protocol::actors::{ActorState, ActorView};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headwater_backup::base::work::Fault;
 use headwater_host::Backoff;
+use headwater_node::work::Fault;
 use tokio::time::Instant;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);

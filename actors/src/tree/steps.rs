@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, SpawnHandle, fut};
-use headwater_backup::base::work::{Fault, NextStep, Work};
 use headwater_model::limits;
+use headwater_node::work::{Fault, NextStep, Work};
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 

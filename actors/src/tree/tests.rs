@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler};
-use headwater_backup::base::metrics::Metrics;
-use headwater_backup::base::work::{Fault, Gauge, NextStep, Progress, StoreAnswers, Work};
 use headwater_host::{Exit, ExitReason, Host, Lane};
 use headwater_model::limits;
+use headwater_node::metrics::Metrics;
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, StoreAnswers, Work};
 use headwater_protocol::actors::ActorState;
 use parking_lot::Mutex;
 use tokio::task::LocalSet;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use headwater_backup::base::work::{Fault, Gauge, Progress, StoreAnswers};
 use headwater_model::readable;
+use headwater_node::work::{Fault, Gauge, Progress, StoreAnswers};
 
 use super::{Place, Role};
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
 use headwater_cluster::alerts::deployment_of_subject;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Key};
 use headwater_model::{DeploymentName, KeyName, KeyRole};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 

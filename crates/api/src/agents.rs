@@ -10,15 +10,14 @@ use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::leader::Leadership;
 use headwater_actors::node::agent_registry::Agents;
 use headwater_actors::node::failure_detector::Peers;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::source_guard;
-use headwater_backup::base::submit::submit;
-use headwater_backup::node::rpc::PeerRequest;
-use headwater_backup::node::sharding;
 use headwater_backup::replica_set::health;
 use headwater_cluster::{Command, State, placement};
 use headwater_model::{ReplicaSetId, limits};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_peers::rpc::PeerRequest;
+use headwater_peers::sharding;
 use headwater_protocol::agent::{
     OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, Refusal, RefusalKind,
 };
@@ -27,8 +26,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use crate::orders::Orders;
-use crate::router::Router;
-use crate::router::{LONG, SHORT};
+use crate::router::{LONG, Router, SHORT};
+use crate::source_guard;
 
 /// How long a slow owner may delay the other reports of a batch. They all stay within [`health::REPORTS_WITHIN`].
 const BATCH_WITHIN: Duration = Duration::from_millis(500);

@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use headwater_backup::base::channels::TEST;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::submit::submit;
-use headwater_backup::node::rpc::PeerRequest;
-use headwater_backup::notifier::view;
+use headwater_actors::notifier::view;
 use headwater_cluster::alerts::{self, Alert, AlertInputs, Trouble};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, State};
+use headwater_node::channels::TEST;
+use headwater_node::context::NodeContext;
+use headwater_node::submit::submit;
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::integrity::{AlertEvent, AlertView, ChannelTest};
 
-use crate::router::LONG;
-use crate::router::Router;
+use crate::router::{LONG, Router};
 use crate::status::StatusViews;
 use crate::survey::Survey;
 

@@ -1,16 +1,15 @@
 //! The audit log: an entry before each action of a user, and its outcome afterwards.
 
-use headwater_backup::base::submit::submit;
 use headwater_cluster::Command;
 use headwater_cluster::audit::AuditEntry;
 use headwater_cluster::times::rfc3339;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, redact};
+use headwater_node::submit::submit;
 use headwater_protocol::access::AuditView;
 use headwater_protocol::agent::Refusal;
 
-use crate::access::Access;
-use crate::access::Principal;
+use crate::access::{Access, Principal};
 
 /// An action that is recorded and not yet done.
 #[derive(Clone, Copy, Debug)]

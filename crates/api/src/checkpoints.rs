@@ -1,11 +1,11 @@
 //! Checkpoints of sharded clusters, as users request and see them.
 
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
 use headwater_cluster::checkpoints::{self, BalancerState, Checkpoint, Outcome};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Snapshot, State};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::admin::{Position, SnapshotView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 

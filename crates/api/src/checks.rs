@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
-use headwater_backup::restores;
 use headwater_cluster::integrity::{self as state, Damage, DamageKind};
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Response, State};
 use headwater_model::readable::bytes;
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::integrity::{
     CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView, IntegrityStatus, ScrubView,
     VerificationBase, VerificationRequest, VerificationView,
 };
+use headwater_restorer as restores;
 
 /// Starts and shows checks of the stored data.
 pub struct Verification {

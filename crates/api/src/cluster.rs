@@ -8,19 +8,18 @@ use headwater_actors::leader::Leadership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::membership::Member;
 use headwater_actors::tree::Place;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
-use headwater_backup::node::rpc::PeerRequest;
 use headwater_cluster::codec::Version;
 use headwater_cluster::{Command, Level, NodeId, levels};
 use headwater_model::DeploymentName;
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::actors::NodeActors;
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
-use crate::router::Router;
-use crate::router::SHORT;
+use crate::router::{Router, SHORT};
 
 /// The nodes of the cluster, and their actors.
 pub struct Cluster {

@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::source_guard;
-use headwater_backup::base::submit::{submit, submit_by};
-use headwater_backup::node::rpc::PeerRequest;
-use headwater_backup::node::trash::Eraser;
 use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
 use headwater_cluster::{Command, Deployment, Level, State, holds};
 use headwater_model::{DeploymentName, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
 use headwater_mongo::lookalikes;
+use headwater_node::context::NodeContext;
+use headwater_node::eraser::Eraser;
+use headwater_node::submit::{submit, submit_by};
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::objects::tidied;
 
 use crate::router::{Router, SHORT};
+use crate::source_guard;
 use crate::status::StatusViews;
 
 /// The shortest interval between snapshots that users can set.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::node::rpc::{self, PeerRequest};
-use headwater_backup::node::shared_settings::SharedSettings;
 use headwater_cluster::trash::Deletions;
 use headwater_cluster::{Deployment, NodeId};
 use headwater_model::limits::{CLOCK_SKEW_WARNING_S, DOCTOR_NODE_S};
 use headwater_model::{BackupState, DeploymentName, readable, redact};
+use headwater_node::context::NodeContext;
+use headwater_peers::rpc;
+use headwater_peers::rpc::PeerRequest;
+use headwater_peers::shared_settings::SharedSettings;
 use headwater_protocol::admin::{ClusterView, DeploymentView};
 use headwater_protocol::agent::{Refusal, SourceTried, StreamFault};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
@@ -21,8 +22,7 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::deployments::Deployments;
 use crate::metrics::MetricsPage;
-use crate::router::Router;
-use crate::router::SHORT;
+use crate::router::{Router, SHORT};
 
 const PATIENCE: Duration = Duration::from_secs(DOCTOR_NODE_S);
 

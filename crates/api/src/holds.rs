@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::{submit, submit_by};
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Hold, HoldCause, State};
 use headwater_model::{DeploymentName, KeyName, Ts};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::{submit, submit_by};
 use headwater_protocol::admin::{At, Position};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};

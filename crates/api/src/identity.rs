@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_backup::replica_set::sessions::SessionSearch;
 use headwater_backup::replica_set::standing::BackupPosition;
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_node::context::NodeContext;
+use headwater_past::Lines;
+use headwater_past::live::LiveDatabase;
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{RestorePlanView, ServerView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::load::{Server, Target};
-use headwater_restore::past::Lines;
-use headwater_restore::past::live::LiveDatabase;
 
 use crate::present::Presence;
 use crate::router::{Router, SHORT};

@@ -1,10 +1,10 @@
 //! The data keys of deployments: created with the deployment, and wrapped again when the master key changes.
 
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
 use headwater_cluster::{Command, Deployment};
 use headwater_model::{DeploymentName, WrappedKey};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_store::sealed::record;

@@ -34,6 +34,7 @@ mod schedule;
 mod server;
 mod snapshots;
 mod source;
+mod source_guard;
 mod start;
 mod status;
 mod survey;
@@ -45,9 +46,10 @@ use std::sync::{Arc, Weak};
 
 use headwater_actors::node::Node;
 use headwater_actors::node::local_restores::LocalRestores;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::restores::past::answer::PastReads;
 use headwater_host::Serve;
+use headwater_node::context::NodeContext;
+
+use crate::past::answer::PastReads;
 
 pub use access::Access;
 pub use agents::Ingest;
@@ -108,7 +110,7 @@ pub struct Api {
 
 impl Api {
     /// The services of a node that owns nothing and is in no cluster, over the control state of
-    /// [`headwater_backup::recovery::control_to_read`]; and their server, without which they do not answer.
+    /// [`headwater_recovery::control_to_read`]; and their server, without which they do not answer.
     pub fn reading(ctx: NodeContext) -> (Arc<Api>, Arc<dyn Serve>) {
         let node = Node::new(ctx);
         node.member.only_read();

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
-use headwater_backup::node::rpc::{self, JoinReply, PeerRequest};
 use headwater_cluster::codec::Version;
 use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_peers::rpc;
+use headwater_peers::rpc::{JoinReply, PeerRequest};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
 use crate::cluster::Cluster;
@@ -159,11 +160,11 @@ mod tests {
     use std::sync::Arc;
 
     use futures::FutureExt;
-    use headwater_backup::base::context::NodeContext;
-    use headwater_backup::base::settings::Tuning;
     use headwater_cluster::{Level, Settings};
     use headwater_host::Host;
     use headwater_host::memory::MemoryDisk;
+    use headwater_node::context::NodeContext;
+    use headwater_node::settings::Tuning;
     use headwater_store::backend::memory::MemoryObjects;
 
     use super::*;

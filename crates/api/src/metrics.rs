@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::failure_detector::Peers;
-use headwater_backup::base::context::NodeContext;
-use headwater_cluster::RestoreState;
-use headwater_cluster::scrub;
+use headwater_cluster::{RestoreState, scrub};
 use headwater_model::{BackupState, ReplicaSetId};
+use headwater_node::context::NodeContext;
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 

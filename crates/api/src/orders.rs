@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
 
-use headwater_backup::node::sharding;
 use headwater_cluster::{Deployment, State, checkpoints};
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_peers::sharding;
 use headwater_protocol::agent::{DeploymentOrder, MemberOrder, OrdersReply, OrdersRequest};
 
 /// The orders that follow from a control state. Every agent asks each second, so only those of changed deployments are

@@ -1,13 +1,29 @@
 //! Requests that read the past. Each is checked before its answer begins; later errors end the answer's stream.
+//!
+//! Unlike restores they are not in the control state: the daemon that was asked answers from the stores, and the work ends with
+//! the connection.
+//!
+//! - [`answer`]: runs a request within its limits, and streams its lines.
+//! - [`reading`]: opens a deployment at a point in time; [`recent`] caches it for a while.
+//! - [`search`]: searches the oplog; [`undo`] plans how changes in it are taken back.
+
+pub(crate) mod answer;
+mod changes;
+pub(crate) mod reading;
+mod recent;
+pub(crate) mod search;
+mod undo;
 
 use std::sync::Arc;
 
-use headwater_backup::base::archive::ArchiveStream;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::restores::past::answer::PastReads;
-use headwater_backup::restores::past::answer::answer;
-use headwater_backup::restores::{Names, Subject};
 use headwater_model::DeploymentName;
+use headwater_node::context::NodeContext;
+use headwater_past::listing::Listing;
+use headwater_past::live::LiveDatabase;
+use headwater_past::query::Query;
+use headwater_past::scan::Scan;
+use headwater_past::selector::Selector;
+use headwater_past::{Resumable, namespace, source_diff, versions};
 use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::past::{
@@ -15,14 +31,11 @@ use headwater_protocol::past::{
 };
 use headwater_protocol::redact;
 use headwater_restore::naming::Namespaces;
-use headwater_restore::past::listing::Listing;
-use headwater_restore::past::live::LiveDatabase;
-use headwater_restore::past::query::Query;
-use headwater_restore::past::scan::Scan;
-use headwater_restore::past::selector::Selector;
-use headwater_restore::past::{Resumable, namespace, source_diff, versions};
+use headwater_restorer::pipe::ArchiveStream;
+use headwater_restorer::{Names, Subject};
 
 use crate::identity::SourceIdentity;
+use crate::past::answer::{PastReads, answer};
 use crate::present::Presence;
 use crate::restores::Restores;
 use crate::snapshots::Snapshots;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_backup::restores::{FixedPlan, PlanProgress, Planned};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_protocol::admin::{At, RestoreRequest};
 use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restorer::{FixedPlan, PlanProgress, Planned};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
-use headwater_backup::copy::has_writer;
 use headwater_cluster::Command;
 use headwater_cluster::history::{DisagreementKind, HistoryCommand, StoreName, describe};
+use headwater_copy::has_writer;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 

@@ -4,23 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_backup::base::archive::ArchiveStream;
-use headwater_backup::restores::Subject;
-use headwater_backup::restores::past::answer::answer;
-use headwater_backup::restores::past::reading::Reading;
 use headwater_model::{DeploymentName, Namespace, SnapshotId, Ts, limits};
+use headwater_past::live::LiveDatabase;
+use headwater_past::rewind::Rewind;
+use headwater_past::runs::{Footprint, Run};
+use headwater_past::writer::Session;
+use headwater_past::{Lines, namespace, rewind};
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest, RewindView};
 use headwater_restore::naming::Namespaces;
-use headwater_restore::past::live::LiveDatabase;
-use headwater_restore::past::rewind::{self, Rewind};
-use headwater_restore::past::runs::{Footprint, Run};
-use headwater_restore::past::writer::Session;
-use headwater_restore::past::{Lines, namespace};
+use headwater_restorer::Subject;
+use headwater_restorer::pipe::ArchiveStream;
 use tokio::time::{Instant, sleep};
 
 use crate::past::Past;
+use crate::past::answer::answer;
+use crate::past::reading::Reading;
 use crate::runs::Author;
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use headwater_model::{DeploymentName, limits};
+use headwater_past::runs::Run;
 use headwater_protocol::agent::Refusal;
-use headwater_restore::past::runs::Run;
 
 use crate::access::{Access, Principal};
 use crate::audit::{AuditOutcome, AuditTicket};

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::{attempt, submit, submit_by};
-use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
 use headwater_cluster::retention::{RetentionPlan, Tier};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, GroomReport, Grooming, Response, Retention, State};
 use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::{attempt, submit, submit_by};
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::retention::{

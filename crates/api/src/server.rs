@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use headwater_actors::node::Node;
-use headwater_backup::node::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
-use headwater_backup::node::shared_settings::SharedSettings;
 use headwater_backup::replica_set::health;
 use headwater_host::Serve;
+use headwater_peers::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
+use headwater_peers::shared_settings::SharedSettings;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 use serde::Serialize;
 

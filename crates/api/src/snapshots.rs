@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::{submit, submit_by};
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_cluster::{Command, holds};
 use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::{submit, submit_by};
 use headwater_protocol::admin::{Behind, SnapshotView};
 use headwater_protocol::agent::{Refusal, RefusalKind};
 

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::source_guard;
-use headwater_backup::base::submit::submit;
-use headwater_backup::node::rpc::PeerRequest;
 use headwater_backup::replica_set::standing::BackupPosition;
 use headwater_cluster::{Command, ControlError, Deployment, Level};
 use headwater_model::{DeploymentName, Optime, ReplicaSetId};
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{ChangeSource, SourceChanged};
 use headwater_protocol::agent::{Refusal, RefusalKind, SourceTrial, SourceTried, StreamFault};
 
 use crate::deployments::Deployments;
 use crate::router::SHORT;
+use crate::source_guard;
 
 /// How long to wait for the leader, including an election.
 const LEADER_WITHIN: Duration = Duration::from_secs(35);

@@ -7,19 +7,20 @@ use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::agent_registry::Agents;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::store_guard::StoreStatus;
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::node::{sharding, store_conditions};
-use headwater_backup::restores::{bases, eras, hidden, oplog_range, undamaged};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::store_conditions;
+use headwater_peers::sharding;
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
 use headwater_protocol::agent::Refusal;
 use headwater_protocol::redact;
 use headwater_restore::plan::{Base, ContiguousRange, Restorable};
+use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
 use crate::router::Router;

@@ -8,29 +8,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use headwater_backup::base::error::not_found;
-use headwater_backup::node::rpc::PeerRequest;
-use headwater_backup::node::sharding;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::health::{self, HealthInputs};
 use headwater_backup::replica_set::live_status::{AgentReport, Uncovered};
-use headwater_backup::restores::oplog_range;
 use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
+use headwater_node::error::not_found;
+use headwater_peers::rpc::PeerRequest;
+use headwater_peers::sharding;
 use headwater_protocol::admin::{
     AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, StoreView, TroubleView,
 };
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::locks::LocksView;
 use headwater_restore::plan::ContiguousRange;
+use headwater_restorer::oplog_range;
 use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};
 
 use crate::checkpoints;
-use crate::status::StatusViews;
-use crate::status::restorable;
+use crate::status::{StatusViews, restorable};
 
 /// How long the owner of a replica set may take to report its state.
 const PATIENCE: Duration = Duration::from_secs(2);

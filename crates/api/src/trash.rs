@@ -1,12 +1,12 @@
 //! The trash, as users list it, take deletions back, and make them final.
 
-use headwater_backup::base::context::NodeContext;
-use headwater_backup::base::error::not_found;
-use headwater_backup::base::submit::submit;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::trash::{TrashCommand, TrashEntry, held_by, kept_until_ms};
 use headwater_cluster::{Command, State};
 use headwater_model::DeploymentName;
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
 use headwater_protocol::admin::Rewrapped;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::internal::ClusterKey;

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_backup::base::archive::ArchiveStream;
 use headwater_backup::replica_set::catch_up::Patience;
-use headwater_backup::restores::past::answer::answer;
-use headwater_backup::restores::past::reading::Reading;
 use headwater_model::{DeploymentName, Ts};
+use headwater_past::Lines;
+use headwater_past::live::LiveDatabase;
+use headwater_past::runs::{Run, RunId};
+use headwater_past::selector::Selector;
+use headwater_past::undo::Intent;
+use headwater_past::writer::Session;
 use headwater_protocol::admin::At;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::undo::{UndoRequest, UndoView};
-use headwater_restore::past::Lines;
-use headwater_restore::past::live::LiveDatabase;
-use headwater_restore::past::runs::{Run, RunId};
-use headwater_restore::past::selector::Selector;
-use headwater_restore::past::undo::Intent;
-use headwater_restore::past::writer::Session;
+use headwater_restorer::pipe::ArchiveStream;
 
 use crate::past::Past;
+use crate::past::answer::answer;
+use crate::past::reading::Reading;
 use crate::runs::Author;
 
 /// A run that has not written for this long has lost its daemon: it waits at most a minute for a majority.

@@ -5,11 +5,11 @@ use std::future::Future;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use headwater_backup::base::channels::NotifyError;
 use headwater_client::ca_certificates;
 use headwater_client::failure::innermost;
 use headwater_config::channels::Secret;
 use headwater_host::real::{Authorities, Watched};
+use headwater_node::channels::NotifyError;
 use reqwest::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Proxy, StatusCode};
 use serde::Serialize;

@@ -13,10 +13,10 @@ mod text;
 
 use std::sync::Arc;
 
-use headwater_backup::base::channels::{Channel, Channels, Heartbeat};
 use headwater_config::channels;
 use headwater_host::Host;
 use headwater_host::real::Authorities;
+use headwater_node::channels::{Channel, Channels, Heartbeat};
 
 use email::Email;
 use http::Endpoint;

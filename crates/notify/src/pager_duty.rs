@@ -2,8 +2,8 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_backup::base::channels::{Channel, NotifyError, TEST};
 use headwater_config::channels::Secret;
+use headwater_node::channels::{Channel, NotifyError, TEST};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_backup::base::channels::{Channel, NotifyError};
+use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::AlertView;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use headwater_backup::base::channels::{Channel, NotifyError};
+use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use serde_json::{Value, json};
 

@@ -9,10 +9,10 @@ mod notified;
 use std::path::Path;
 use std::time::Duration;
 
-use headwater_backup::base::channels::{NotifyError, TEST};
 use headwater_config::{Settings, Sources};
 use headwater_host::real::{TlsAcceptor, use_ring};
 use headwater_model::BackupState;
+use headwater_node::channels::{NotifyError, TEST};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 
 use super::*;

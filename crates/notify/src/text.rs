@@ -1,6 +1,6 @@
 //! The text of a notification, for every channel that people read.
 
-use headwater_backup::base::channels::TEST;
+use headwater_node::channels::TEST;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 
 /// A notification in plain text. Neither part has line breaks.

@@ -17,7 +17,7 @@ use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
 const SEALED: BinarySubtype = BinarySubtype::UserDefined(0xF7);
 
 /// Reads a definition. Values that a `Document` cannot hold are sealed.
-pub(crate) fn decode(definition: &[u8]) -> Result<Document, String> {
+pub fn decode(definition: &[u8]) -> Result<Document, String> {
     read(definition).ok_or_else(|| match raw::elements(definition).find_map(Result::err) {
         Some(fault) => fault.to_string(),
         None => "a name in it is not UTF-8, or occurs twice".to_owned(),
@@ -25,7 +25,7 @@ pub(crate) fn decode(definition: &[u8]) -> Result<Document, String> {
 }
 
 /// Returns the bytes that [`decode`] read. Also accepts a document that was built here.
-pub(crate) fn encode(document: &Document) -> Result<RawDocumentBuf, String> {
+pub fn encode(document: &Document) -> Result<RawDocumentBuf, String> {
     let mut out = Vec::new();
     write(&mut out, document).map_err(|e| e.to_string())?;
     RawDocumentBuf::from_bytes(out).map_err(|e| e.to_string())
@@ -42,7 +42,7 @@ pub(crate) fn sealed(value: &Bson) -> Option<(u8, &[u8])> {
 }
 
 /// A name for people. Bytes that are not UTF-8 are replaced.
-pub(crate) fn shown(name: &Bson) -> String {
+pub fn shown(name: &Bson) -> String {
     match (name, sealed(name)) {
         (Bson::String(name), _) => name.clone(),
         (_, Some((kind::STRING, bytes))) => {
@@ -88,7 +88,7 @@ fn read(document: &[u8]) -> Option<Document> {
 }
 
 /// Converts a value, and seals it if a `Document` cannot hold it.
-pub(crate) fn value(element: Element<'_>) -> Bson {
+pub fn value(element: Element<'_>) -> Bson {
     let read = match element.kind {
         kind::DOCUMENT => read(element.value).map(Bson::Document),
         kind::ARRAY => array(element.value),

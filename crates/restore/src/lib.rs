@@ -14,17 +14,15 @@
 //! * [`load`]: restoring into a running MongoDB.
 //! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
 //! * [`rebuild`]: creates a new sharded cluster from a backup.
-//! * [`past`]: queries, searches and comparisons without a restore, and rewinds.
 
 pub mod accounts;
 pub mod dbpath;
-mod definitions;
+pub mod definitions;
 pub mod dump;
 pub mod expiry;
 pub mod load;
 pub mod materialize;
 pub mod naming;
-pub mod past;
 pub mod plan;
 pub mod rebuild;
 pub mod reconcile;

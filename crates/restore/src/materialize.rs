@@ -357,7 +357,7 @@ async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<O
 }
 
 /// Flushes and compacts a head whose changes in memory have reached their budget.
-pub(crate) async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
+pub async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
     if head.memtable_bytes() >= limits::MEMTABLE_BUDGET_BYTES {
         let blocks = head.blocks();
         flush_memtable(head, &blocks).await?;
@@ -394,7 +394,8 @@ fn mark_clustered(index: &mut Document) {
     }
 }
 
-pub(crate) fn described(
+/// A collection of a head, as a source shows it.
+pub fn described(
     collection: &headwater_head::Collection,
     count: Count,
 ) -> Result<PointInTimeCollection, MaterializeFault> {
@@ -452,7 +453,7 @@ impl PointInTimeData {
     }
 
     /// The head, to apply more of the oplog to it.
-    pub(crate) fn into_head(self) -> Head {
+    pub fn into_head(self) -> Head {
         self.head
     }
 

@@ -7,7 +7,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
 use futures::{Stream, stream};
-use headwater_backup::base::archive::ArchiveStream;
+use headwater_restorer::pipe::ArchiveStream;
 
 use crate::audit::{Entry, Streaming};
 use crate::endpoint::{Content, Output};
@@ -68,8 +68,8 @@ fn pieces(archive: ArchiveStream, entry: Option<Streaming>) -> impl Stream<Item 
 #[cfg(test)]
 mod tests {
     use actix_web::{App, HttpServer, web};
-    use headwater_backup::base::archive::pipe;
     use headwater_protocol::agent::{Refusal, RefusalKind};
+    use headwater_restorer::pipe::pipe;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

@@ -37,4 +37,5 @@ pub mod repository;
 mod revisions;
 pub mod sealed;
 mod slice_error;
+pub mod store_move;
 pub mod sync_store;

@@ -15,8 +15,8 @@ use headwater_host::real::{TokioTasks, disk_space};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
 use tokio::sync::mpsc;
 
-use crate::cli::archive::{final_state, interrupted};
 use crate::cli::progress::Progress;
+use crate::cli::restore::archive::{final_state, interrupted};
 use crate::output::bytes;
 use crate::signals;
 

@@ -5,14 +5,15 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_backup::recovery::history::{self, PastCatalog};
-use headwater_backup::store_move::PastCopy;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{Failure, Outcome};
 use headwater_config::keys::STORE_URI;
 use headwater_host::Host;
 use headwater_model::StoreUri;
+use headwater_recovery::history;
+use headwater_recovery::history::PastCatalog;
 use headwater_store::backend::bucket::S3Bucket;
+use headwater_store::store_move::PastCopy;
 use jiff::Timestamp;
 use serde::Serialize;
 

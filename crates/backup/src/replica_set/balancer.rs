@@ -3,9 +3,9 @@
 
 use headwater_cluster::Command;
 use headwater_cluster::balancer::{self, BalancerStep, Wanted};
+use headwater_node::submit::submit;
 use headwater_protocol::agent::{BalancerCommand, BalancerOrder, BalancerOutcome, BalancerReport, Refusal};
 
-use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {

@@ -24,7 +24,7 @@ pub fn epoch_of(name: &str) -> Option<Epoch> {
 }
 
 /// How the control state refers to an image.
-pub(crate) fn reference(name: String, image: &Image) -> ImageRef {
+pub fn reference(name: String, image: &Image) -> ImageRef {
     ImageRef {
         name,
         incarnation: image.incarnation,

@@ -6,9 +6,9 @@
 
 use headwater_cluster::{Command, checkpoints};
 use headwater_model::Ts;
+use headwater_node::submit::submit;
 use headwater_protocol::agent::{NoopEntry, NoopOrder, Refusal};
 
-use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {

@@ -172,7 +172,7 @@ pub fn no_agent(host: &str, since_ms: i64) -> Condition {
 }
 
 /// The condition for a fault that an agent reported. A lost oplog is none, since a new initial sync begins by itself.
-pub(crate) fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Condition> {
+pub fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Condition> {
     let state = match fault {
         StreamFault::OplogLost { .. } => return None,
         StreamFault::Unreachable { .. } => BackupState::SourceUnreachable,

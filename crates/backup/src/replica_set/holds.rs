@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use headwater_cluster::{Command, Hold, HoldCause, State};
 use headwater_model::{Namespace, Ts};
+use headwater_node::submit::submit;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restore::naming::Pattern;
 
-use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {

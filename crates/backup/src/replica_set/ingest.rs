@@ -6,6 +6,7 @@ use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
 use headwater_cluster::{Command, Level, ReplicaSet, State};
 use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
+use headwater_node::submit::submit;
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
     Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind,
@@ -15,7 +16,6 @@ use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{DocumentsHeader, SyncSliceHeader, documents};
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
 use crate::replica_set::fetches::FetchedDocuments;
 use crate::replica_set::live_status::AgentReport;
 use crate::replica_set::{ReplicaSetContext, Stores};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use headwater_model::Epoch;
+use headwater_node::context::NodeContext;
+use headwater_node::encryption;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::pack::{PackSettings, PackStore};
 
-use crate::base::context::NodeContext;
-use crate::base::encryption;
 use crate::replica_set::ReplicaSetContext;
 
 /// A blockstore for the temporary data of a restore, in a folder of its own.

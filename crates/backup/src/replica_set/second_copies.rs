@@ -8,6 +8,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_cluster::integrity::CheckKind;
 use headwater_model::{BlockId, Incarnation, Optime, ReplicaSetId};
+use headwater_node::context::NodeContext;
+use headwater_node::copies::CopyTarget;
+use headwater_node::encryption::Location;
+use headwater_node::submit::ask_check;
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogStore, OtherOplogs};
@@ -16,11 +20,6 @@ use headwater_store::pack::PackStore;
 use headwater_store::repository::Repository;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::base::context::NodeContext;
-use crate::base::copies::CopyTarget;
-use crate::base::encryption::Location;
-use crate::base::submit::ask_check;
 
 /// How long a copy may take to show that it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use headwater_cluster::{Command, HoldCause, Level, ReplicaSet};
 use headwater_model::Phase;
+use headwater_node::submit::submit;
 use headwater_protocol::agent::Refusal;
 
-use crate::base::submit::submit;
 use crate::replica_set::ReplicaSetContext;
 
 /// How long a report waits for the control state to take what it says of the source.

@@ -11,10 +11,9 @@
 use bson::Document;
 use headwater_head::Head;
 use headwater_model::limits;
+use headwater_node::work::Fault;
 use headwater_restore::routing::Shards;
 use headwater_restore::routing::operations::{COORDINATORS, Operation};
-
-use crate::base::work::Fault;
 
 /// Describes what is in progress, read from a head at the checkpoint time. `members` names the checkpoint's replica sets.
 pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, Fault> {

@@ -10,11 +10,11 @@ use headwater_head::{
 };
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Incarnation, Optime, Phase, limits};
+use headwater_node::submit::submit;
+use headwater_node::work::Fault;
 use headwater_store::blocks::Blocks;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::base::submit::submit;
-use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest, name, reference};
 use crate::replica_set::head_requests::WrittenImage;

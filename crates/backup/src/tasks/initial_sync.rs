@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use headwater_cluster::Command;
-use headwater_cluster::ReplicaSet;
+use headwater_cluster::{Command, ReplicaSet};
 use headwater_head::{Head, MissingDocument, Sample};
 use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
 use headwater_protocol::agent::FetchRequest;
 use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
-use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
 use crate::replica_set::fetches::{FetchedDocuments, Fetches};
 use crate::replica_set::{ReplicaSetContext, Stores};
 use crate::tasks::head_store::HeadStore;

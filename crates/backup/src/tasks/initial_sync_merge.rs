@@ -12,11 +12,11 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::{CollectionUuid, limits};
+use headwater_node::work::Fault;
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::slices::SMALL_COLLECTIONS;
 use headwater_store::sync_store::{Arrived, SliceContent, SliceRef, SyncStore};
 
-use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
 

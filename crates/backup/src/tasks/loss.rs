@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use headwater_head::Live;
 use headwater_head::live::Counts;
 use headwater_model::{Optime, Ts};
-
-use crate::base::settings::LossLimits;
+use headwater_node::settings::LossLimits;
 
 /// Sources with fewer documents are usually experiments.
 const DOCUMENTS_LEAST: u64 = 100;

@@ -1,7 +1,5 @@
 //! What the children of a deployment do: plain structs with an async step, no actix.
 
-pub mod check;
-pub mod cursors;
 mod ddl_in_progress;
 pub mod groom;
 pub mod head_store;
@@ -9,8 +7,7 @@ pub mod initial_sync;
 pub mod initial_sync_merge;
 pub mod loss;
 pub mod oplog_apply;
-pub mod restore;
 pub mod retention;
 pub mod snapshot;
 pub mod source_watch;
-mod window_images;
+pub mod window_images;

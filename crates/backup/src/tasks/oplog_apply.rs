@@ -15,6 +15,8 @@ use headwater_cluster::integrity::RepairedImage;
 use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Work};
 use headwater_oplog::entry::Entry;
 use headwater_protocol::agent::RefusalKind;
 use headwater_protocol::slices::documents;
@@ -22,8 +24,6 @@ use headwater_restore::materialize::{MaterializeFault, look_ahead};
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
-use crate::base::work::{Fault, Gauge, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairKind, RepairRequest};
 use crate::tasks::head_store::HeadStore;

@@ -13,18 +13,19 @@ use headwater_cluster::levels::Level;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
 use headwater_model::{Incarnation, Optime, SnapshotId};
+use headwater_node::history;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
 use headwater_oplog::touched;
+use headwater_protocol::admin::RestoreRequest;
 use headwater_protocol::agent::RefusalKind;
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
+use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::base::oplog_gaps::{Gap, gaps};
-use crate::base::submit::submit;
-use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
-use crate::history;
+use crate::oplog_gaps::{Gap, gaps};
 use crate::replica_set::ReplicaSetContext;
-use crate::restores::is_to_archive;
 
 /// If nothing of an archive was read for this long, its reader is gone.
 const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
@@ -37,6 +38,15 @@ pub struct RetentionWork {
     archives: BTreeMap<u64, (u64, Instant)>,
     /// The incarnations whose oplog is gone for good. Asking again would cost a request for each resync there ever was.
     removed: BTreeSet<Incarnation>,
+}
+
+/// Whether a client fetches a restore. One whose request cannot be read is ended by the actor for restores.
+fn is_streamed(restore: &Restore) -> bool {
+    #[derive(Deserialize)]
+    struct Stored {
+        request: RestoreRequest,
+    }
+    serde_json::from_str(&restore.request_json).is_ok_and(|Stored { request }| request.to.is_streamed())
 }
 
 impl RetentionWork {
@@ -83,10 +93,10 @@ impl RetentionWork {
     /// permanently.
     async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
         let now_ms = self.set.ctx.now_ms();
-        let is_open = |id: u64, restore: &Restore| {
-            restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_to_archive(id, restore)
+        let is_open = |restore: &Restore| {
+            restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_streamed(restore)
         };
-        let open = state.restores.iter().filter(|(id, restore)| is_open(**id, restore));
+        let open = state.restores.iter().filter(|(_, restore)| is_open(restore));
         let open: Vec<_> = open.collect();
         self.archives.retain(|id, _| open.iter().any(|(open, _)| *open == id));
         for (id, restore) in open {

@@ -7,10 +7,10 @@ use headwater_cluster::timetable::Timetable;
 use headwater_cluster::{Command, Snapshot, State, checkpoints};
 use headwater_host::Host;
 use headwater_model::{Incarnation, SnapshotId, limits};
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Work};
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
-use crate::base::work::{Fault, Gauge, NextStep, Work};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{HeadOwner, image_from};
 use crate::replica_set::live_status::Uncovered;

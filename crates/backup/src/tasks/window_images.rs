@@ -5,10 +5,10 @@
 
 use headwater_cluster::{Command, Level, State};
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
+use headwater_node::submit::submit;
+use headwater_node::work::Fault;
 use headwater_store::oplog_store::{OplogSlice, OplogStore};
 
-use crate::base::submit::submit;
-use crate::base::work::Fault;
 use crate::replica_set::ReplicaSetContext;
 
 /// So many bytes of an entry take about as long to replay as one more entry.
@@ -80,7 +80,7 @@ impl WindowImages {
 }
 
 /// Drops all window images, since one may need a damaged block.
-pub(super) async fn drop_all(set: &ReplicaSetContext) -> Result<(), Fault> {
+pub async fn drop_all(set: &ReplicaSetContext) -> Result<(), Fault> {
     let (_, record) = set.record()?;
     if !record.window_images.is_empty() {
         let (set_id, epoch) = (set.id.clone(), record.epoch);

@@ -18,7 +18,7 @@ mod archive;
 mod directory;
 mod expressible;
 mod file_name;
-pub(crate) mod json;
+pub mod json;
 mod metadata;
 mod parser;
 mod to_directory;

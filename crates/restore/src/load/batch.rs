@@ -148,9 +148,12 @@ impl Writer {
 
 /// A write command. In this order, the values of unique indexes are freed before they are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub enum Verb {
+    /// `delete`.
     Delete,
+    /// `update`.
     Update,
+    /// `insert`.
     Insert,
 }
 
@@ -176,16 +179,12 @@ fn command(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> Writer {
 }
 
 /// The command that runs statements in their order, within a transaction.
-pub(crate) fn in_transaction(
-    to: &DataCollection,
-    verb: Verb,
-    statements: &[Bytes],
-) -> bson::error::Result<RawDocumentBuf> {
+pub fn in_transaction(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
     command(to, verb, statements).finish()
 }
 
 /// The command that inserts documents unchanged, and waits until a majority has them.
-pub(crate) fn insert(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
+pub fn insert(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
     let mut writer = command(to, Verb::Insert, documents);
     // A document that fails does not stop the others. The server still inserts them in this order.
     writer.boolean("ordered", false);
@@ -220,20 +219,20 @@ pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::err
 }
 
 /// Whether an insert of this document would make the server replace an empty timestamp with its own time.
-pub(crate) fn has_empty_timestamp(document: &[u8]) -> bool {
+pub fn has_empty_timestamp(document: &[u8]) -> bool {
     raw::elements(document)
         .flatten()
         .any(|field| field.timestamp() == Some(0) && field.name != b"_id")
 }
 
 /// The statement that deletes the document that a query finds.
-pub(crate) fn deletion(query: &RawDocument) -> Bytes {
+pub fn deletion(query: &RawDocument) -> Bytes {
     rawdoc! { "q": query.to_owned(), "limit": 1 }.into_bytes().into()
 }
 
 /// The statement that gives a document exactly these bytes. An update by pipeline keeps empty timestamps, and a literal allows
 /// field names of any kind.
-pub(crate) fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes {
+pub fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes {
     let mut writer = Writer::new(document.len() + 256);
     writer.document("q", query.as_bytes());
     for (kind, name) in [(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")] {
@@ -249,7 +248,7 @@ pub(crate) fn replacement(query: &RawDocument, document: &[u8], upsert: bool) ->
 
 /// Like [`replacement`] for several documents, in any order. The server parses and plans one statement, and finds each `_id` in a
 /// hash table.
-pub(crate) fn replacements(documents: &[&[u8]]) -> Bytes {
+pub fn replacements(documents: &[&[u8]]) -> Bytes {
     let mut writer = Writer::new(2 * documents.iter().map(|document| document.len()).sum::<usize>() + 256);
     let list_ids = |writer: &mut Writer, name: &str| {
         writer.nest(0x04, name);

@@ -11,7 +11,7 @@ use crate::timeseries;
 
 /// How an item is created.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct CreatePlan {
+pub struct CreatePlan {
     /// The name under which it is created: its own, or a temporary one.
     pub name: Namespace,
     /// The `create` command; `None` for what every server has already.
@@ -51,7 +51,7 @@ impl CreatePlan {
 }
 
 /// Decides how an item is created under the name `at`, at a target with these features.
-pub(crate) fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
+pub fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
     let (Some(data), to) = (&item.data, &item.to) else {
         return match &item.kind {
             Kind::View(view) => {

@@ -8,7 +8,7 @@ use crate::naming::{Item, Kind};
 
 /// A collection that gets documents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DataCollection {
+pub struct DataCollection {
     /// The name that commands use.
     pub name: Namespace,
     /// Whether commands ask for the buckets of a time series. Without `rawData` they would get its measurements.

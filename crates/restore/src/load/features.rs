@@ -22,7 +22,7 @@ pub(crate) fn release(version: &str) -> Option<Release> {
 
 /// What a target accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Features {
+pub struct Features {
     /// The release of the program, which decides about commands.
     program: Release,
     /// The feature compatibility version, which decides about options and storage.
@@ -32,6 +32,7 @@ pub(crate) struct Features {
 }
 
 impl Features {
+    /// Those of a target, by its version and its feature compatibility version.
     pub fn of(target: &TargetInfo) -> Features {
         // Every server reports its version. Without one, only what the oldest servers know is sent.
         let program = release(&target.version).unwrap_or_default();
@@ -48,6 +49,7 @@ impl Features {
         }
     }
 
+    /// Those of a release.
     pub fn of_release(release: Release) -> Features {
         Features {
             program: release,

@@ -21,15 +21,15 @@
 mod accounts;
 mod address;
 mod advice;
-pub(crate) mod batch;
+pub mod batch;
 mod compare;
-pub(crate) mod create;
+pub mod create;
 mod create_items;
 mod cursor;
-pub(crate) mod data_collection;
+pub mod data_collection;
 pub(crate) mod documents;
 mod fault;
-pub(crate) mod features;
+pub mod features;
 mod finish;
 mod outcomes;
 mod pending_indexes;
@@ -42,7 +42,7 @@ mod schedule;
 mod search_indexes;
 mod server;
 pub(crate) mod server_settings;
-pub(crate) mod target;
+pub mod target;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -35,14 +35,16 @@ const SELECTION: Duration = Duration::from_secs(10);
 /// The same for a look at the target while a user waits for the plan.
 const SELECTION_TO_LOOK: Duration = Duration::from_secs(5);
 /// How long a write waits for a majority of the target's members before a load ends. It can be resumed.
-pub(crate) const MAJORITY_WITHIN: Duration = Duration::from_secs(60);
+pub const MAJORITY_WITHIN: Duration = Duration::from_secs(60);
 
 /// The write concern of every write.
-pub(crate) fn majority() -> Document {
+pub fn majority() -> Document {
     doc! { "w": "majority", "wtimeout": MAJORITY_WITHIN.as_millis() as i32 }
 }
 
-pub(crate) mod code {
+/// Error codes of the server.
+#[expect(missing_docs, reason = "most have the server's own name")]
+pub mod code {
     pub const BAD_VALUE: i32 = 2;
     pub const NO_SUCH_KEY: i32 = 4;
     pub const STALE_CONFIG: i32 = 13388;
@@ -110,16 +112,20 @@ impl Listener {
 
 /// What a target reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TargetInfo {
+pub struct TargetInfo {
+    /// Its version.
     pub version: String,
     /// Empty if the user may not read it.
     pub fcv: String,
     /// The members with data that are not hidden.
     pub hosts: BTreeSet<String>,
+    /// Whether it takes writes.
     pub writable: bool,
+    /// Whether it is a mongos.
     pub sharded: bool,
     /// Whether it is a member of a replica set.
     pub in_a_set: bool,
+    /// Whether it is a config server.
     pub config_server: bool,
     /// The name of the shard that it is; empty if the user may not read the name.
     pub shard: Option<String>,
@@ -192,7 +198,8 @@ impl Target {
         &self.shown
     }
 
-    pub(crate) async fn about(&self) -> Result<TargetInfo, LoadFault> {
+    /// Asks the target about itself.
+    pub async fn about(&self) -> Result<TargetInfo, LoadFault> {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
         let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
         let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
@@ -272,7 +279,7 @@ impl Target {
 
     /// The documents that a command lists. The driver would refuse definitions with text that is not UTF-8, so they are decoded
     /// here.
-    pub(crate) async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
+    pub async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
         let mut patience = self.patience();
         loop {
             match self.listed_once(db, command).await {
@@ -289,7 +296,7 @@ impl Target {
     }
 
     /// Opens the cursor of a command, without a retry.
-    pub(crate) async fn cursor(&self, db: &str, command: Document) -> Result<Cursor<RawDocumentBuf>, Error> {
+    pub async fn cursor(&self, db: &str, command: Document) -> Result<Cursor<RawDocumentBuf>, Error> {
         let database = self.client().await?.database(db);
         Ok(database.run_cursor_command(command).await?.with_type())
     }
@@ -323,7 +330,7 @@ impl Target {
     }
 
     /// As [`Target::run`], but returns the error for the caller to judge.
-    pub(crate) async fn try_run(&self, db: &str, command: &Document) -> Result<Document, Error> {
+    pub async fn try_run(&self, db: &str, command: &Document) -> Result<Document, Error> {
         let raw = definitions::encode(command).map_err(Error::custom)?;
         self.run_raw(db, &raw).await.map(|(reply, _)| reply)
     }
@@ -351,7 +358,7 @@ impl Target {
     }
 
     /// The driver's client, without a retry.
-    pub(crate) async fn client(&self) -> Result<&Client, Error> {
+    pub async fn client(&self) -> Result<&Client, Error> {
         Ok(&self.connection.get().await?.client)
     }
 
@@ -376,7 +383,8 @@ impl Target {
         }
     }
 
-    pub(crate) fn fault(&self, what: &str, error: &Error) -> LoadFault {
+    /// The error of a request, for users.
+    pub fn fault(&self, what: &str, error: &Error) -> LoadFault {
         let detail = error.get_custom::<String>().cloned();
         let detail = detail.unwrap_or_else(|| message::plain(&error.to_string()));
         match error_code(error) {
@@ -472,7 +480,7 @@ struct UnreadableReply;
 
 /// Whether the driver could not read an answer. Servers truncate their messages to a number of bytes, which can split a
 /// character.
-pub(crate) fn is_unreadable(error: &Error) -> bool {
+pub fn is_unreadable(error: &Error) -> bool {
     matches!(*error.kind, ErrorKind::Bson(_) | ErrorKind::InvalidResponse { .. }) || may_have_had_an_effect(error)
 }
 
@@ -485,7 +493,8 @@ fn is_authentication(error: &Error) -> bool {
     matches!(*error.kind, ErrorKind::Authentication { .. })
 }
 
-pub(crate) fn error_code(error: &Error) -> Option<i32> {
+/// The server's code of an error.
+pub fn error_code(error: &Error) -> Option<i32> {
     match &*error.kind {
         ErrorKind::Command(e) => Some(e.code),
         _ => None,

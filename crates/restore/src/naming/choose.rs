@@ -70,7 +70,7 @@ pub struct AccountScope {
 
 impl Item {
     /// An item that keeps its name.
-    pub(crate) fn new(name: Namespace, kind: Kind, data: Option<PointInTimeCollection>) -> Item {
+    pub fn new(name: Namespace, kind: Kind, data: Option<PointInTimeCollection>) -> Item {
         Item {
             from: name.clone(),
             to: name,

@@ -57,7 +57,8 @@ pub enum Watched {
 }
 
 impl Watched {
-    pub(crate) fn of(name: &[u8]) -> Option<Watched> {
+    /// The kind of a namespace; `None` if it is not watched.
+    pub fn of(name: &[u8]) -> Option<Watched> {
         match name.strip_prefix(b"config.")? {
             b"collections" => Some(Watched::Rows),
             b"shards" => Some(Watched::Shards),

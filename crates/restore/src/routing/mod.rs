@@ -135,7 +135,7 @@ impl Table {
 }
 
 /// Whether a collection is the copy that a resharding fills. Its source is complete until the copy takes over its row.
-pub(crate) fn is_copy_of_resharding(namespace: &Namespace) -> bool {
+pub fn is_copy_of_resharding(namespace: &Namespace) -> bool {
     is_named_by_uuid(namespace, &["system.resharding.", "system.buckets.resharding."])
 }
 

@@ -4,8 +4,8 @@
 //! of its answer.
 
 use bytes::Bytes;
-use headwater_backup::node::rpc::PeerRequest;
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::agent::{
     Accepted, OpenReply, OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest,
 };

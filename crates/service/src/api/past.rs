@@ -3,12 +3,12 @@
 
 use actix_web::HttpResponse;
 use headwater_api::runs::Author;
-use headwater_backup::base::archive::ArchiveStream;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, ScanRequest, VersionsRequest,
 };
 use headwater_protocol::redact;
 use headwater_protocol::undo::UndoRequest;
+use headwater_restorer::pipe::ArchiveStream;
 
 use crate::access::Authorized;
 use crate::archive::{Archive, streamed};

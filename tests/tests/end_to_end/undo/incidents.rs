@@ -1,6 +1,6 @@
 //! Accidents under the traffic of an application. The operator only pastes what `changes` offers.
 //!
-//! The unit tests of `past::undo` score many more, on generated histories.
+//! The unit tests of `headwater_past::undo` score many more, on generated histories.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

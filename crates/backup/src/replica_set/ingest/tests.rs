@@ -9,13 +9,13 @@ use headwater_cluster::{Control, NodeId, Settings};
 use headwater_host::Host;
 use headwater_host::memory::MemoryDisk;
 use headwater_model::{CollectionUuid, ReplicaSetId, Ts};
+use headwater_node::context::NodeContext;
+use headwater_node::settings::Tuning;
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::frame;
 use headwater_store::backend::memory::MemoryObjects;
 
 use super::*;
-use crate::base::context::NodeContext;
-use crate::base::settings::Tuning;
 
 pub(crate) const COLLECTION: CollectionUuid = CollectionUuid([7; 16]);
 
@@ -36,7 +36,7 @@ pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
 }
 
 /// The commands that add a deployment, and register its replica set.
-pub(crate) fn registration(id: &ReplicaSetId, node: NodeId) -> [Command; 2] {
+fn registration(id: &ReplicaSetId, node: NodeId) -> [Command; 2] {
     let add = Command::AddDeployment {
         name: id.deployment().clone(),
         uri: "mongodb://h".into(),

@@ -14,11 +14,11 @@ use std::time::Duration;
 use headwater_cluster::history::{DisagreementKind, StoreName};
 use headwater_cluster::{ReplicaSet, State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
+use headwater_node::history;
+use headwater_node::work::Fault;
 use headwater_store::objects::{StoreError, unless_immutable};
 
 use super::report_removed;
-use crate::base::work::Fault;
-use crate::history;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::epoch_of;
 

@@ -15,12 +15,12 @@ use std::time::Duration;
 use headwater_cluster::grooms::{Asked, Grooming, PACKS_PER_COMMAND};
 use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
 use headwater_model::{Incarnation, Phase, limits};
+use headwater_node::history;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
 use headwater_store::pack::groom::Thresholds;
 use tokio::time::Instant;
 
-use crate::base::submit::submit;
-use crate::base::work::{Fault, Gauge, NextStep, Progress, Work};
-use crate::history;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::HeadOwner;
 use when::{Decision, GroomInputs};
@@ -129,7 +129,7 @@ impl GroomWork {
 }
 
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
-pub(super) async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
+pub async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
     if !history::agrees(&set.ctx, history::RECENT).await? {
         // They stay condemned, so a later round deletes them.
         return Ok(());

@@ -23,14 +23,14 @@ use headwater_cluster::{Command, GroomReport, ReplicaSet};
 use headwater_head::Image;
 use headwater_head::live_blocks::visit;
 use headwater_model::{Phase, Ts, limits};
+use headwater_node::history::require_agreement;
+use headwater_node::submit::submit;
+use headwater_node::work::Fault;
 use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
 use super::leftovers::{known, listed};
 use super::report_removed;
-use crate::base::submit::submit;
-use crate::base::work::Fault;
-use crate::history::require_agreement;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest};
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};

@@ -7,8 +7,7 @@
 
 use headwater_cluster::GroomReport;
 use headwater_model::readable::{bytes, seconds};
-
-use crate::base::settings::GroomRules;
+use headwater_node::settings::GroomRules;
 
 /// The rest between two grooms of a full store. The backup stands still, and a snapshot may have expired meanwhile.
 const FULL_REST_MS: i64 = 300_000;

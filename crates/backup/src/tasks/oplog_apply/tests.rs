@@ -3,7 +3,6 @@
 use bson::raw::cstr;
 use bson::{Binary, RawDocumentBuf, Timestamp, Uuid, rawdoc};
 use headwater_model::Phase;
-use headwater_protocol::admin::{At, Destination, RestoreRequest};
 use headwater_protocol::agent::SyncEnd;
 use headwater_protocol::frame::{self, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
@@ -12,7 +11,6 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::replica_set::head_requests::WrittenImage;
 use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, register, registered, slice};
-use crate::restores::{self, PlanProgress, Subject};
 use crate::tasks::initial_sync::SyncWork;
 use crate::tasks::window_images;
 
@@ -225,7 +223,7 @@ async fn only_a_backlog_takes_another_step_at_once() {
 }
 
 #[tokio::test]
-async fn a_restore_begins_with_the_last_window_image_before_it_until_anything_is_damaged() {
+async fn window_images_are_kept_by_the_amount_of_oplog_until_anything_is_damaged() {
     let mut work = after_initial_sync().await;
     raise_level(&work.set, Level::FOURTH).await;
     publish_snapshot(&work.set.clone(), work.head.snapshot_image(Some(at(5))).await.unwrap()).await;
@@ -244,16 +242,6 @@ async fn a_restore_begins_with_the_last_window_image_before_it_until_anything_is
     }
     let kept = Vec::from_iter(work.set.record().unwrap().1.window_images.iter().map(|image| image.at));
     assert_eq!(kept, [at(504), at(1004), at(1504)]);
-    let (subject, progress) = (Subject::Set(work.set.clone()), PlanProgress::default());
-    let planned = async |second: u32| {
-        let request = RestoreRequest::everything(At::Position(at(second).ts.into()), Destination::Archive);
-        let view = restores::plan(&subject, &request, &progress).await.unwrap().view;
-        (view.base_at.t, view.namespaces[0].documents)
-    };
-    assert_eq!(
-        [planned(503).await, planned(1004).await, planned(1300).await],
-        [(5, 499), (1004, 1000), (1004, 1296)]
-    );
     window_images::drop_all(&work.set).await.unwrap();
-    assert_eq!(planned(1300).await, (5, 1296));
+    assert_eq!(work.set.record().unwrap().1.window_images, []);
 }

@@ -1,0 +1,388 @@
+//! Notifies people of alerts, through every configured channel.
+//!
+//! A channel gets the difference between what it was told and the present, and no history. So of an episode that it missed it
+//! gets only the end, which pages nobody. The control state records what each channel was told; below feature level 3 only
+//! what all were told, and a new leader may repeat the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::alerts::{self, Alert};
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, Level, State};
+use headwater_host::spawn::Task;
+use headwater_host::{Backoff, Host};
+use headwater_model::limits::{FINDING_MAX_BYTES, MISSED_ALERT_NEWS_MS};
+use headwater_node::channels::{Channel, NotifyError};
+use headwater_protocol::integrity::{AlertEvent, AlertView};
+use headwater_protocol::redact;
+use tokio::time::{Instant, timeout_at};
+
+/// The most notifications that one channel gets in one round; a burst is spread over several rounds.
+const AT_ONCE: usize = 16;
+/// How long a round waits for the channels. A slower one goes on by itself, and a later round takes its results.
+const TURN: Duration = Duration::from_secs(1);
+/// The pause after a first failure; it doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The longest pause, so that notifications arrive soon after a channel works again.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+
+/// The start or the end of an episode of an alert.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Notice {
+    id: String,
+    begun_ms: i64,
+    is_end: bool,
+}
+
+/// A notice that some channel may lack.
+struct Open<'a> {
+    notice: Notice,
+    episode: &'a Alert,
+    /// The present episode of the same alert, if that is another one and open.
+    successor: Option<&'a Alert>,
+}
+
+impl Open<'_> {
+    fn is_owed_to(&self, recipient: &str, now_ms: i64) -> bool {
+        let knows_start = |episode: &Alert| episode.begin_delivered || episode.told.contains_key(recipient);
+        let Some(ended_ms) = self.episode.ended_ms else {
+            return !knows_start(self.episode);
+        };
+        // All episodes have one id, so this end would resolve the incident of the successor.
+        self.episode.told.get(recipient) != Some(&true)
+            && !self.successor.is_some_and(knows_start)
+            && (knows_start(self.episode) || now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
+    }
+}
+
+/// The notices that not every channel is known to have. Open alerts come first, each after the ends of its earlier episodes.
+fn open_notices(state: &State) -> Vec<Open<'_>> {
+    let mut alerts: Vec<_> = state.alerts.iter().collect();
+    alerts.sort_by_key(|(_, alert)| (alert.ended_ms, alert.begun_ms));
+    let mut all = Vec::new();
+    for (id, alert) in alerts {
+        let earlier = alert
+            .earlier
+            .iter()
+            .map(|episode| (episode, alert.ended_ms.is_none().then_some(alert)));
+        for (episode, successor) in earlier.chain([(alert, None)]) {
+            let (begun_ms, is_end) = (episode.begun_ms, episode.ended_ms.is_some());
+            if !(episode.end_delivered || episode.begin_delivered && !is_end) {
+                all.push(Open {
+                    notice: Notice {
+                        id: id.clone(),
+                        begun_ms,
+                        is_end,
+                    },
+                    episode,
+                    successor,
+                });
+            }
+        }
+    }
+    all
+}
+
+type Results = Vec<(Notice, Result<(), NotifyError>)>;
+
+/// Sends notices in their order, up to the first failure of the channel itself.
+async fn send(channel: Arc<dyn Channel>, due: Vec<(Notice, AlertView)>) -> Results {
+    let mut results = Vec::new();
+    for (notice, alert) in due {
+        let result = channel.send(&alert).await;
+        if let Err(unsent) = &result {
+            tracing::warn!(
+                alert = notice.id,
+                channel = channel.name(),
+                "a notification was not sent: {}",
+                unsent.why
+            );
+        }
+        let is_failing = result.as_ref().is_err_and(|unsent| !unsent.is_rejection);
+        results.push((notice, result));
+        if is_failing {
+            break;
+        }
+    }
+    results
+}
+
+/// What the sender remembers of one channel.
+#[derive(Default)]
+struct Progress {
+    /// The notices that it has accepted.
+    taken: BTreeSet<Notice>,
+    /// Those that it has rejected, with the reason. They are tried again only after a restart, which may bring other settings.
+    rejected: BTreeMap<Notice, String>,
+    /// Why the channel fails.
+    failure: Option<String>,
+    /// Counts the failures since the last success.
+    backoff: Option<Backoff>,
+    next_try: Option<Instant>,
+    sending: Option<Task<Results>>,
+}
+
+impl Drop for Progress {
+    /// A former leader must not open an incident that its successor has resolved.
+    fn drop(&mut self) {
+        self.sending.iter().for_each(Task::abort);
+    }
+}
+
+impl Progress {
+    fn record(&mut self, notice: Notice, result: Result<(), NotifyError>, now: Instant) {
+        match result {
+            Ok(()) => {
+                self.taken.insert(notice);
+                (self.failure, self.backoff, self.next_try) = (None, None, None);
+            }
+            Err(unsent) if unsent.is_rejection => _ = self.rejected.insert(notice, unsent.why),
+            Err(unsent) => {
+                let backoff = self
+                    .backoff
+                    .get_or_insert_with(|| Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
+                let asked = unsent.pause.unwrap_or_default().min(BACKOFF_MAX);
+                self.next_try = Some(now + backoff.next_pause().max(asked));
+                self.failure = Some(unsent.why);
+            }
+        }
+    }
+
+    /// Whether a notice is sent now; none is during the pause after a failure.
+    fn is_due(&self, notice: &Notice, now: Instant) -> bool {
+        self.next_try.is_none_or(|at| at <= now) && !self.taken.contains(notice) && !self.rejected.contains_key(notice)
+    }
+}
+
+/// Joins the reasons of failing channels. The control state truncates longer texts, so each gets an equal part.
+fn joined(reasons: &BTreeSet<String>) -> Option<String> {
+    let max_bytes = FINDING_MAX_BYTES.checked_div(reasons.len())?.saturating_sub("; ".len());
+    let short = reasons.iter().map(|why| &why[..why.floor_char_boundary(max_bytes)]);
+    Some(short.collect::<Vec<_>>().join("; "))
+}
+
+/// Sends notices through all channels at once.
+pub struct Notifier {
+    host: Host,
+    channels: Vec<(Arc<dyn Channel>, Progress)>,
+}
+
+impl Notifier {
+    /// Starts without memory.
+    pub fn new(host: Host, channels: &[Arc<dyn Channel>]) -> Notifier {
+        let channels = channels
+            .iter()
+            .map(|channel| (channel.clone(), Progress::default()))
+            .collect();
+        Notifier { host, channels }
+    }
+
+    /// Sends what is owed, and returns the commands that record the results.
+    pub async fn round(&mut self, state: &State) -> Vec<Command> {
+        let (mut open, now, now_ms) = (open_notices(state), Instant::now(), self.host.clock.now_ms());
+        // A channel that is configured later gets what is open by then.
+        open.retain(|one| !self.channels.is_empty() || one.episode.undelivered.is_some());
+        let waiting: BTreeSet<_> = open.iter().map(|one| &one.notice).collect();
+        for (channel, progress) in &mut self.channels {
+            progress.taken.retain(|notice| waiting.contains(notice));
+            progress.rejected.retain(|notice, _| waiting.contains(notice));
+            let due = open
+                .iter()
+                .filter(|one| one.is_owed_to(channel.recipient(), now_ms) && progress.is_due(&one.notice, now));
+            let message = |one: &Open<'_>| {
+                (
+                    one.notice.clone(),
+                    AlertView {
+                        undelivered: None,
+                        ..view(state, &one.notice.id, one.episode)
+                    },
+                )
+            };
+            let due: Vec<_> = due.take(AT_ONCE).map(message).collect();
+            if progress.sending.is_none() && !due.is_empty() {
+                progress.sending = Some(self.host.spawn(send(channel.clone(), due)));
+            }
+        }
+        for (_, progress) in &mut self.channels {
+            if let Some(sending) = &mut progress.sending
+                && let Ok(results) = timeout_at(now + TURN, sending).await
+            {
+                progress.sending = None;
+                for (notice, result) in results.unwrap_or_default() {
+                    progress.record(notice, result, Instant::now());
+                }
+            }
+        }
+        open.iter()
+            .flat_map(|one| self.records(one, state.level, now_ms))
+            .collect()
+    }
+
+    /// The commands that record which channels have a notice, and why the others have not.
+    fn records(&self, one: &Open<'_>, level: Level, now_ms: i64) -> Vec<Command> {
+        let Notice {
+            id,
+            begun_ms,
+            is_end: end,
+        } = one.notice.clone();
+        let owed = self
+            .channels
+            .iter()
+            .filter(|(channel, _)| one.is_owed_to(channel.recipient(), now_ms));
+        let (told, missing): (Vec<_>, Vec<_>) = owed.partition(|(_, progress)| progress.taken.contains(&one.notice));
+        let reasons = missing.iter().filter_map(|(channel, progress)| {
+            let why = progress.rejected.get(&one.notice).or(progress.failure.as_ref())?;
+            Some(format!("{}: {why}", channel.name()))
+        });
+        let (failure, mut commands) = (joined(&reasons.collect()), Vec::new());
+        if !missing.is_empty() && !told.is_empty() && level >= Level::THIRD {
+            let recipients = told.iter().map(|(channel, _)| channel.recipient().to_owned()).collect();
+            commands.push(Command::AlertReached {
+                id: id.clone(),
+                begun_ms,
+                end,
+                recipients,
+            });
+        }
+        if missing.is_empty() || failure.is_some() && failure != one.episode.undelivered {
+            commands.push(Command::AlertDelivered {
+                id,
+                begun_ms,
+                end,
+                failure,
+            });
+        }
+        commands
+    }
+}
+
+/// An alert as users see it.
+pub fn view(state: &State, id: &str, alert: &Alert) -> AlertView {
+    AlertView {
+        id: id.to_owned(),
+        event: match alert.ended_ms {
+            Some(_) => AlertEvent::End,
+            None => AlertEvent::Begin,
+        },
+        cluster: state.cluster.clone(),
+        kind: alert.kind.clone(),
+        state: alerts::state_of(id, &alert.kind),
+        pending: false,
+        subject: alert.subject.clone(),
+        text: redact::text(&alert.text),
+        begun: rfc3339(alert.begun_ms),
+        ended: alert.ended_ms.map(rfc3339),
+        acknowledged: alert.acknowledged.clone(),
+        undelivered: alert.undelivered.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_cluster::apply;
+
+    use super::*;
+
+    fn episode(state: &mut State, id: &str, begun_ms: i64, ended_ms: Option<i64>) {
+        let (id, kind, subject, text) = (id.to_owned(), "damage".to_owned(), "shop/rs0".to_owned(), String::new());
+        apply(
+            state,
+            &Command::BeginAlert {
+                id: id.clone(),
+                kind,
+                subject,
+                text,
+                begun_ms,
+            },
+        );
+        if let Some(ended_ms) = ended_ms {
+            apply(state, &Command::EndAlert { id, ended_ms });
+        }
+    }
+
+    fn told_start(state: &mut State, id: &str, begun_ms: i64) {
+        apply(
+            state,
+            &Command::AlertReached {
+                id: id.to_owned(),
+                begun_ms,
+                end: false,
+                recipients: vec!["slack".to_owned()],
+            },
+        );
+    }
+
+    fn owed(state: &State, recipient: &str, now_ms: i64) -> Vec<(i64, bool)> {
+        let all = open_notices(state)
+            .into_iter()
+            .filter(|one| one.is_owed_to(recipient, now_ms));
+        all.map(|one| (one.notice.begun_ms, one.notice.is_end)).collect()
+    }
+
+    #[test]
+    fn a_channel_gets_the_difference_to_the_present_and_no_start_of_what_is_over() {
+        let mut state = State {
+            level: Level::THIRD,
+            ..State::default()
+        };
+        episode(&mut state, "a", 1, Some(2));
+        episode(&mut state, "b", 3, Some(4));
+        episode(&mut state, "b", 5, None);
+        told_start(&mut state, "a", 1);
+        told_start(&mut state, "b", 5);
+        assert_eq!(owed(&state, "teams", 6), [(3, true), (5, false), (1, true)]);
+        assert_eq!(owed(&state, "slack", 6), [(1, true)]);
+        assert_eq!(owed(&state, "teams", 6 + MISSED_ALERT_NEWS_MS), [(5, false)]);
+        assert_eq!(owed(&state, "slack", 6 + MISSED_ALERT_NEWS_MS), [(1, true)]);
+    }
+
+    #[test]
+    fn a_failure_pauses_the_channel_and_a_rejection_concerns_one_notice() {
+        let (mut progress, now) = (Progress::default(), Instant::now());
+        let [one, other] = [1, 2].map(|begun_ms| Notice {
+            id: "a".to_owned(),
+            begun_ms,
+            is_end: false,
+        });
+        let (busy, after) = (NotifyError::from("busy".to_owned()), |seconds| {
+            now + Duration::from_secs(seconds)
+        });
+        progress.record(
+            one.clone(),
+            Err(NotifyError {
+                is_rejection: true,
+                ..busy.clone()
+            }),
+            now,
+        );
+        assert!(!progress.is_due(&one, after(1000)) && progress.is_due(&other, now));
+        progress.record(
+            other.clone(),
+            Err(NotifyError {
+                pause: Some(Duration::from_secs(7)),
+                ..busy.clone()
+            }),
+            now,
+        );
+        assert!(!progress.is_due(&other, after(6)) && progress.is_due(&other, after(7)));
+        let pauses = (0..10).map(|_| {
+            progress.record(other.clone(), Err(busy.clone()), now);
+            (progress.next_try.unwrap() - now).as_secs()
+        });
+        assert_eq!(pauses.collect::<Vec<_>>(), [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+        let mut fresh = Progress::default();
+        fresh.record(other, Err(busy), now);
+        assert_eq!(fresh.next_try, Some(after(1)));
+    }
+
+    #[test]
+    fn every_reason_gets_an_equal_part() {
+        let why = joined(&[format!("email: {}", "ö".repeat(2000)), "slack: refused".to_owned()].into()).unwrap();
+        assert!(
+            why.starts_with("email: ö") && why.ends_with("; slack: refused") && why.len() <= FINDING_MAX_BYTES,
+            "{why}"
+        );
+    }
+}

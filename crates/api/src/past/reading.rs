@@ -1,0 +1,325 @@
+//! Opens a deployment at an instant, with the images that a restore would choose.
+//!
+//! The control state does not keep these images for the reader: that would take two commands for each query. An image
+//! that expires meanwhile stays readable until a groom, and after that the request continues with another image.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::blocks::blocks;
+use headwater_model::{CollectionUuid, Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
+use headwater_past::dataset::Dataset;
+use headwater_past::meter::Meter;
+use headwater_past::{Lines, Resumable, diff};
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::DiffRequest;
+use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::plan::{Base, Plan};
+use headwater_restorer::catalog::{Instant, Need, Opener, doubts, reject_incomplete, resolve};
+use headwater_restorer::eras::cluster_time;
+use headwater_restorer::inventory::image_ref;
+use headwater_restorer::materialize::materialize_from;
+use headwater_restorer::plan::{differed, oplog_of, plan_at};
+use headwater_restorer::subject::Subject;
+use headwater_store::blocks::Blocks;
+use parking_lot::Mutex;
+
+use super::recent::Recent;
+
+/// The keys of the documents that a request reads.
+pub type Keys = BTreeSet<DocumentKey>;
+
+/// Collections that are read whatever their names.
+pub(super) type Uuids = BTreeSet<CollectionUuid>;
+
+/// What one request reads with.
+pub struct Reading {
+    /// What it reads.
+    pub subject: Subject,
+    /// Counts what it has read.
+    pub meter: Arc<Meter>,
+    /// Takes what does not fit into memory.
+    pub scratch: Arc<dyn Blocks>,
+    recent: Arc<Recent>,
+    opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
+}
+
+impl Reading {
+    pub(super) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>, recent: Arc<Recent>) -> Reading {
+        Reading {
+            subject,
+            meter,
+            scratch,
+            recent,
+            opened: Mutex::default(),
+        }
+    }
+
+    /// The same request with a newer view of its subject.
+    pub fn of(&self, subject: Subject) -> Reading {
+        Reading::new(subject, self.scratch.clone(), self.meter.clone(), self.recent.clone())
+    }
+
+    /// The subject at an instant, with the documents of some collections.
+    pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, Refusal> {
+        self.open_of(at, names, None).await
+    }
+
+    /// Like [`Reading::open`], for a reader of the documents with these keys. Other documents may be out of date.
+    pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, Refusal> {
+        let names = Namespaces::One(name.clone());
+        let dataset = self.open_of(at, &names, Some(keys)).await?;
+        // Before 5.0, only all inserts into a capped collection show which documents it has lost.
+        match dataset.is_capped(name) {
+            true => self.open(at, &names).await,
+            false => Ok(dataset),
+        }
+    }
+
+    async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, Refusal> {
+        let members = match &self.subject {
+            Subject::Set(set) => return self.open_set(set, at, names, keys).await,
+            Subject::Cluster(members) => members,
+        };
+        let time = cluster_time(members, at).await?;
+        let reader = Reader {
+            reading: self,
+            names,
+            keys,
+        };
+        let Instant { catalog, plans, .. } = resolve(members, &time, &reader).await?;
+        let mut incomplete = catalog.collections.iter().filter(|(_, one)| one.incomplete.is_some());
+        let needed = incomplete.find_map(|(name, one)| names.contains(name).then_some(one));
+        reject_incomplete(members, &plans, needed).await?;
+        let until = plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until);
+        let remarks = doubts(members, at, &catalog);
+        let mut dataset = Dataset::of_cluster(until, catalog);
+        dataset.remarks = remarks;
+        dataset.doubts = plans.iter().filter_map(|(set, plan)| differed(set, plan)).collect();
+        Ok(dataset)
+    }
+
+    /// Runs `work` on an instant. If its image is removed meanwhile, the same instant is built from another one.
+    pub async fn run(&self, mut at: At, mut work: impl Resumable, out: &Lines) -> Result<(), Refusal> {
+        let mut is_announced = false;
+        loop {
+            let attempt = async {
+                let dataset = self.open_for(&at, &work).await?;
+                at = At::Position(dataset.at.into());
+                if !std::mem::replace(&mut is_announced, true) {
+                    dataset.announce(out).await?;
+                }
+                work.resume(&dataset, out).await
+            };
+            match attempt.await {
+                Err(refusal) if self.continues_after(&refusal) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Compares two instants, and like [`Reading::run`] continues after the last document that was sent.
+    pub async fn diff(&self, mut request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), Refusal> {
+        let mut progress = diff::Progress::default();
+        loop {
+            let attempt = async {
+                let (from, to) = (
+                    self.open(&request.from, names).await?,
+                    self.open(&request.to, names).await?,
+                );
+                (request.from, request.to) = (At::Position(from.at.into()), At::Position(to.at.into()));
+                diff::run(names, [&from, &to], request.show, &mut progress, out).await
+            };
+            match attempt.await {
+                Err(refusal) if self.continues_after(&refusal) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Runs work that has results only at its end, and starts it again if its image is removed meanwhile.
+    pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        loop {
+            match work().await {
+                Err(refusal) if self.continues_after(&refusal) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn continues_after(&self, refusal: &Refusal) -> bool {
+        let continues = self.is_from_expiry(refusal);
+        if continues {
+            self.opened.lock().clear();
+            tracing::info!("a request about the past continues with another image, because its own has expired");
+        }
+        continues
+    }
+
+    /// Opens no more of an instant than `work` reads.
+    async fn open_for(&self, at: &At, work: &impl Resumable) -> Result<Dataset, Refusal> {
+        let names = work.collections();
+        if let Some(keys) = work.keys(None) {
+            let dataset = match &names {
+                Namespaces::One(name) => self.open_keys(at, name, &keys).await?,
+                _ => self.open_of(at, &names, Some(&keys)).await?,
+            };
+            if work.keys(Some(&dataset)) == Some(keys) {
+                return Ok(dataset);
+            }
+        }
+        self.open(at, &names).await
+    }
+
+    async fn open_set(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        at: &At,
+        names: &Namespaces,
+        keys: Option<&Keys>,
+    ) -> Result<Dataset, Refusal> {
+        let plan = plan_at(set, at).await?;
+        let mut dataset =
+            Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, Uuids::new(), keys).await?);
+        dataset.doubts.extend(differed(set, &plan));
+        Ok(dataset)
+    }
+
+    /// An instant that is only read: a recent one, or a new one that is then kept.
+    async fn recall(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        names: &Namespaces,
+        uuids: Uuids,
+        keys: Option<&Keys>,
+    ) -> Result<PointInTimeData, Refusal> {
+        let key = (set.id.clone(), plan.clone(), names.clone(), uuids.clone());
+        if let Some(data) = self
+            .recent
+            .get(&key)
+            .and_then(|kept| kept.attach(self.repository(set, plan)))
+        {
+            return Ok(data);
+        }
+        if let Some(keys) = keys.filter(|_| !plan.is_whole_image()) {
+            return self.materialize_keys(set, plan, keys).await;
+        }
+        let recorder = Recorder::new(self.scratch.clone());
+        let data = self.materialize(set, plan, names, uuids, recorder.clone()).await?;
+        if let Some(detached) = recorder.detach(&data) {
+            self.recent.keep(&set.ctx.host, key, detached);
+        }
+        Ok(data)
+    }
+
+    /// Replays the oplog for the collections with these names or UUIDs: once, or twice if one got its name by a rename.
+    pub(super) async fn materialize(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        names: &Namespaces,
+        uuids: Uuids,
+        scratch: Arc<dyn Blocks>,
+    ) -> Result<PointInTimeData, Refusal> {
+        let (_, oplog_bytes) = oplog_of(set, plan).await?;
+        let replay = |wanted| {
+            let (extent, scratch) = (Extent::Named(names.clone(), wanted), scratch.clone());
+            Box::pin(async move {
+                self.meter.add(oplog_bytes).await;
+                materialize_from(set, plan, self.repository(set, plan), scratch, extent).await
+            })
+        };
+        let first = replay(uuids.clone()).await?;
+        let renamed = first.without_documents(names);
+        if renamed.is_empty() {
+            return Ok(first);
+        }
+        replay(&uuids | &renamed).await
+    }
+
+    /// Replays only the slices that the key index names.
+    pub(super) async fn materialize_keys(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        keys: &Keys,
+    ) -> Result<PointInTimeData, Refusal> {
+        let oplog = set.oplog_to_read(plan.incarnation()).await?;
+        let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
+        self.meter.add(selection.bytes).await;
+        let extent = Extent::Keys(keys.clone(), selection.skips);
+        Box::pin(materialize_from(
+            set,
+            plan,
+            self.repository(set, plan),
+            self.scratch.clone(),
+            extent,
+        ))
+        .await
+    }
+
+    /// The blocks of a plan's image.
+    fn repository(&self, set: &Arc<ReplicaSetContext>, plan: &Plan) -> Arc<dyn Blocks> {
+        self.opened.lock().push((set.clone(), plan.base.clone()));
+        self.meter.counting(blocks(set))
+    }
+
+    /// Whether an error may come from the stores, and an image has expired since it was opened.
+    fn is_from_expiry(&self, refusal: &Refusal) -> bool {
+        matches!(
+            refusal.kind,
+            RefusalKind::Internal | RefusalKind::NotFound | RefusalKind::NotRestorable
+        ) && self
+            .opened
+            .lock()
+            .iter()
+            .any(|(set, base)| image_ref(set, base).is_err())
+    }
+
+    /// Adds the likely cause to such an error.
+    pub(super) fn explain(&self, refusal: Refusal) -> Refusal {
+        if !self.is_from_expiry(&refusal) {
+            return refusal;
+        }
+        let message = format!("an image expired while it was read: {}", refusal.message);
+        Refusal::new(RefusalKind::Unavailable, message)
+    }
+}
+
+/// Opens the members of a cluster with the documents that a request reads.
+struct Reader<'a> {
+    reading: &'a Reading,
+    names: &'a Namespaces,
+    keys: Option<&'a Keys>,
+}
+
+#[async_trait]
+impl Opener for Reader<'_> {
+    type Data = PointInTimeData;
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<Self::Data>, Refusal> {
+        let (names, uuids, keys) = match need {
+            Need::Config => (&Namespaces::Nothing, Uuids::new(), None),
+            Need::Shard(_, routing) => {
+                let rows = routing.rows().filter(|(name, _)| self.names.contains(name));
+                (self.names, rows.map(|(_, uuid)| uuid).collect(), self.keys)
+            }
+            Need::Earlier(..) => (self.names, Uuids::new(), self.keys),
+        };
+        self.reading.recall(set, plan, names, uuids, keys).await.map(Arc::new)
+    }
+}

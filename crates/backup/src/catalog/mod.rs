@@ -1,4 +1,0 @@
-//! The catalog in the store, from which a cluster can be recovered.
-
-pub(crate) mod format;
-pub mod writer;

@@ -1,0 +1,269 @@
+//! Checks images: their manifests, and everything they refer to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use headwater_backup::tasks::window_images;
+use headwater_cluster::ImageRef;
+use headwater_cluster::integrity::{CheckKind, DamageKind};
+use headwater_head::Image;
+use headwater_head::inspect::{BlockFault, Inspection};
+use headwater_model::{Incarnation, Phase};
+use headwater_node::work::Fault;
+use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
+
+use super::damage::repair_or_record;
+use super::finding::{Finding, LOST_PACK};
+use super::from_copies::{heal_blocks, heal_manifest, healed_text};
+use super::living::{ImageUser, living_images};
+use super::run::Run;
+
+/// How many recovery images are checked if each is replaced while it is read.
+const RECOVERY_IMAGES_MOST: u32 = 3;
+
+impl Run {
+    /// Checks every image that is in use, or only that of the requested snapshot.
+    pub async fn images(&mut self) -> Result<(), Fault> {
+        let (store, before) = (self.set.repository.blocks().clone(), self.standing.counts);
+        // The blocks of a known pack are healed with that pack. A node that returns may show that its children are lost too.
+        let findings = loop {
+            let findings = self.block_findings().await?;
+            let lost = findings.iter().flat_map(|finding| &finding.lost).copied();
+            match heal_blocks(&self.set, &lost.filter(|id| !store.contains(*id)).collect()).await {
+                0 => break findings,
+                count => self.healed(&format!("{count} blocks")),
+            }
+            self.standing.counts = before;
+        };
+        for finding in findings {
+            self.find(finding).await?;
+        }
+        Ok(())
+    }
+
+    /// Counts something that a copy has healed.
+    pub fn healed(&mut self, what: &str) {
+        self.standing.repaired += 1;
+        self.standing.findings.push(healed_text(what));
+    }
+
+    /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
+    /// check, and only the damaged packs are read.
+    pub async fn reassess_blocks(&mut self) -> Result<(), Fault> {
+        let (store, state) = (self.set.repository.blocks().clone(), self.set.state()?);
+        let mut findings = self.block_findings().await?;
+        let known = state
+            .integrity_of(&self.set.id)
+            .into_iter()
+            .flat_map(|known| &known.damage);
+        for (pack, damage) in known.filter(|(pack, damage)| damage.kind.is_of_blocks() && pack.ends_with(".pack")) {
+            if findings.iter().all(|found| found.object != *pack) {
+                let lost = store.blocks_in(pack).intersection(&store.lost()).copied().collect();
+                findings.push(Finding {
+                    kind: damage.kind,
+                    lost,
+                    ..Finding::blocks(pack, &damage.detail)
+                });
+            }
+        }
+        for finding in findings {
+            repair_or_record(&self.set, finding, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Walks the images, and returns what is wrong with their blocks.
+    async fn block_findings(&mut self) -> Result<Vec<Finding>, Fault> {
+        let store = self.set.repository.blocks().clone();
+        let stored = Arc::new(store.read_stored().await?);
+        let blocks: Arc<dyn Blocks> = stored.clone();
+        let mut inspection = Inspection::default();
+        if self.kind == CheckKind::Data && self.snapshot.is_some() {
+            inspection.read_leaves = true;
+        }
+        let before = self.standing.counts;
+        let (mut walked, mut recovery_images, mut all_read) = (BTreeSet::new(), 0, true);
+        loop {
+            let state = self.set.state()?;
+            let wanted = |needed: &ImageUser| match &self.snapshot {
+                Some(id) => needed.snapshots.contains(id),
+                None => !needed.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MOST,
+            };
+            let mut left = living_images(&state, &self.set.id).into_iter();
+            let Some((name, needed)) = left.find(|(name, needed)| !walked.contains(name) && wanted(needed)) else {
+                break;
+            };
+            recovery_images += u32::from(needed.head);
+            walked.insert(name.clone());
+            let image = self.manifest(&name, &needed).await?;
+            all_read &= image.is_some();
+            if let Some(image) = image {
+                let known = inspection.faults.len();
+                inspection.image(&blocks, &image).await?;
+                let now = self.set.state()?;
+                if inspection.faults.len() > known && !living_images(&now, &self.set.id).contains_key(&name) {
+                    // The image was removed during the check, so its blocks may be gone.
+                    inspection.faults.truncate(known);
+                }
+            }
+            let counts = &mut self.standing.counts;
+            counts.images = before.images + walked.len() as u64;
+            counts.nodes = before.nodes + inspection.nodes;
+            counts.leaves = before.leaves + inspection.leaves;
+            counts.bytes = before.bytes + inspection.bytes;
+            self.report_progress().await?;
+        }
+        if self.snapshot.is_none() {
+            self.window_images(&blocks, &mut inspection).await?;
+        }
+        if self.snapshot.is_some() && walked.is_empty() {
+            return Err(Fault::Blocked(
+                "the snapshot is not complete, or was dropped".to_owned(),
+            ));
+        }
+        // Blocks that the head has written again since their pack was lost count as present. The flush makes that true
+        // for other nodes, too.
+        store.flush().await?;
+        // An initial sync needs leaves that no image refers to yet.
+        let is_all = all_read && self.set.record()?.1.phase == Phase::Complete;
+        let extent = (self.snapshot.is_some(), self.snapshot.is_none() && is_all);
+        let mut findings = by_object(
+            inspection.faults,
+            |id| store.pack_of(&id),
+            &store.damaged_packs(),
+            extent,
+        );
+        for (key, wrong) in stored.unsound() {
+            let finding = findings.entry(key.clone()).or_insert_with(|| Finding::blocks(key, ""));
+            finding.detail = wrong.clone();
+            finding.lost.extend(store.blocks_in(key));
+        }
+        let unlocated = format!(
+            "{}blocks",
+            headwater_store::repository::prefix(self.set.repository.replica_set())
+        );
+        match findings.get_mut(LOST_PACK) {
+            Some(finding) => finding.object = unlocated,
+            None if extent.1 => self.sound(&unlocated).await?,
+            None => {}
+        }
+        Ok(findings.into_values().collect())
+    }
+
+    /// Drops the window images if one lacks something. That is no finding, since no point in time depends on them.
+    async fn window_images(&self, blocks: &Arc<dyn Blocks>, inspection: &mut Inspection) -> Result<(), Fault> {
+        let known = inspection.faults.len();
+        for named in self.set.record()?.1.window_images {
+            let image = match self.set.repository.images(named.incarnation).get(&named.name).await {
+                Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => None,
+                read => Image::decode(&read?).ok(),
+            };
+            if let Some(image) = &image {
+                inspection.image(blocks, image).await?;
+            }
+            let is_damaged = inspection.faults.drain(known..).count() > 0 || image.is_none();
+            // It may have expired during the check.
+            if is_damaged && self.set.record()?.1.window_images.contains(&named) {
+                return window_images::drop_all(&self.set).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the manifest of an image, and compares it with the control state.
+    async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, Fault> {
+        let mut read = self.set.repository.images(name.0).get(&name.1).await;
+        if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
+            && living_images(&*self.set.state()?, &self.set.id).contains_key(name)
+            && let Some(manifest) = heal_manifest(&self.set, name.0, &name.1).await?
+        {
+            self.healed(&format!("the manifest of image {}", name.1));
+            read = Ok(manifest);
+        }
+        let decoded = match read {
+            Ok(bytes) => Image::decode(&bytes).map_err(|error| error.to_string()),
+            Err(StoreError::Damaged { detail, .. }) => Err(detail),
+            Err(StoreError::NotFound(_)) => Err("it is missing".to_owned()),
+            Err(other) => return Err(other.into()),
+        };
+        let object = format!(
+            "{}images/{:016x}/{}",
+            headwater_store::repository::prefix(self.set.repository.replica_set()),
+            name.0.0,
+            name.1
+        );
+        let wrong = match &decoded {
+            Ok(image) => needed.image.as_ref().and_then(|named| mismatch(image, named)),
+            Err(detail) => Some(detail.clone()),
+        };
+        let Some(detail) = wrong else {
+            self.sound(&object).await?;
+            return Ok(decoded.ok());
+        };
+        let now = self.set.state()?;
+        if living_images(&now, &self.set.id).contains_key(name) {
+            self.find(Finding {
+                kind: DamageKind::Image,
+                needed: Some(needed.clone()),
+                ..Finding::blocks(&object, &detail)
+            })
+            .await?;
+        }
+        Ok(None)
+    }
+}
+
+/// Describes how an image differs from what the control state says of it.
+fn mismatch(image: &Image, named: &ImageRef) -> Option<String> {
+    let own = (image.applied, image.replay_from, image.incarnation);
+    let counts = (image.totals.documents, image.totals.collections, image.totals.bytes);
+    let recorded = (named.at, named.replay_from, named.incarnation);
+    let recorded_counts = (named.documents, named.collections, named.logical_bytes);
+    ((own, counts) != (recorded, recorded_counts)).then(|| {
+        format!(
+            "it holds {counts:?} documents, collections and bytes at {}, but the control state records {recorded_counts:?} \
+             at {}",
+            image.applied, named.at
+        )
+    })
+}
+
+/// Groups faulty blocks by the pack that should have them. Unless the walk `is_partial`, every pack with an unreadable
+/// index gets a finding. If the walk `is_complete` and no block is missing, no image needs those packs.
+fn by_object(
+    faults: Vec<BlockFault>,
+    pack_of: impl Fn(headwater_model::BlockId) -> Option<String>,
+    damaged: &[String],
+    (is_partial, is_complete): (bool, bool),
+) -> BTreeMap<String, Finding> {
+    let mut findings: BTreeMap<String, Finding> = BTreeMap::new();
+    let is_needless = is_complete && faults.iter().all(|fault| pack_of(fault.id).is_some());
+    for fault in faults {
+        let (object, kind) = match (pack_of(fault.id), damaged.first()) {
+            (Some(pack), _) => (pack, DamageKind::Blocks),
+            // If a pack has an unreadable index, a missing block was most likely in it.
+            (None, Some(pack)) => (pack.clone(), DamageKind::PackIndex),
+            (None, None) => (LOST_PACK.to_owned(), DamageKind::Blocks),
+        };
+        let detail = format!("block {}: {}", fault.id, fault.detail);
+        let finding = findings
+            .entry(object.clone())
+            .or_insert_with(|| Finding::blocks(&object, &detail));
+        finding.kind = kind;
+        finding.lost.insert(fault.id);
+    }
+    for pack in damaged {
+        if is_partial && !findings.contains_key(pack) {
+            continue;
+        }
+        let detail = "its index cannot be read";
+        let finding = findings
+            .entry(pack.clone())
+            .or_insert_with(|| Finding::blocks(pack, detail));
+        finding.kind = DamageKind::PackIndex;
+        finding.detail = detail.to_owned();
+        finding.is_needless = is_needless;
+    }
+    findings
+}

@@ -1,0 +1,293 @@
+//! The Check child: carries out checks one after the other, requests those that are due, and handles damage that
+//! readers found in daily work.
+//!
+//! After a crash a check goes on where it was, because its cursor and its findings are in the control state. One pack,
+//! one slice and one path of nodes are in memory at a time. A finding counts only after a comparison with the present
+//! control state, since an image that was removed meanwhile may lose its blocks.
+//!
+//! Slices of oplog that are not merged yet are checked by name only in a check of the structure, and by content in a
+//! check of the data.
+
+mod archive;
+mod damage;
+mod finding;
+mod from_copies;
+mod images;
+mod living;
+mod objects;
+mod run;
+mod source;
+mod verification;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
+use headwater_cluster::scrub::{self, ScrubStep};
+use headwater_cluster::{Command, Level, ReplicaSet, State};
+use headwater_model::Phase;
+use headwater_node::submit::{ask_check, submit};
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_store::ownership;
+use tokio::time::Instant;
+
+use run::Run;
+pub use source::sides::Reach;
+
+/// How often the fence is looked for: one request, and the damage that its loss shows is reported within a minute.
+const FENCE_EVERY: Duration = Duration::from_secs(30);
+/// The pause between two attempts to read lost ranges from the source. It doubles, since each attempt burdens the source.
+const HEALING_PAUSE: Range<Duration> = Duration::from_secs(600)..Duration::from_secs(86_400);
+
+/// The pause after collections were copied. Each copy is a snapshot, so it doubles while an application keeps renaming new ones in.
+const COPY_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(600);
+
+/// The work of the Check child.
+pub struct CheckWork {
+    set: Arc<ReplicaSetContext>,
+    reach: Reach,
+    /// When the definitions of collections were last compared with the source.
+    compared: Instant,
+    /// When the fence was last looked for.
+    fence_seen: Instant,
+    /// When this child last requested a comparison because the head has lost blocks, and the pause after that.
+    healing_asked: Option<(Instant, Duration)>,
+    /// When collections that had entered the backup were last copied, and the pause after that.
+    copied: Option<(Instant, Duration)>,
+}
+
+impl CheckWork {
+    /// Begins without memory: the requested checks are in the control state.
+    pub fn new(set: Arc<ReplicaSetContext>, reach: Reach) -> Self {
+        CheckWork {
+            set,
+            reach,
+            compared: Instant::now(),
+            fence_seen: Instant::now(),
+            healing_asked: None,
+            copied: None,
+        }
+    }
+
+    /// Requests the scheduled checks that are due.
+    async fn request_due_checks(
+        &self,
+        record: &ReplicaSet,
+        known: Option<&Integrity>,
+        level: Level,
+    ) -> Result<(), Fault> {
+        if record.phase != Phase::Complete {
+            return Ok(());
+        }
+        let now_ms = self.set.ctx.host.clock.now_ms();
+        let cycle = known.and_then(|known| known.scrub_cycle.as_ref());
+        let stored = self.set.repository.blocks().stats().stored_bytes;
+        match scrub::due(cycle, stored, self.set.ctx.tuning.scrub_schedule, now_ms) {
+            ScrubStep::Begin => self.begin_scrub_cycle(record, now_ms).await?,
+            ScrubStep::Read { .. } => self.ask(CheckKind::Scrub, now_ms).await?,
+            ScrubStep::Wait { .. } | ScrubStep::Off => {}
+        }
+        let tuning = &self.set.ctx.tuning;
+        // Daemons below level 2 do not know this kind of check.
+        let comparison = known
+            .filter(|_| level > Level::FIRST)
+            .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s));
+        if comparison.is_some_and(|due_ms| due_ms <= now_ms) {
+            self.ask_comparison(false).await?;
+        }
+        match known.and_then(|known| scrub::verification_due(known, self.set.ctx.tuning.verification_interval_s)) {
+            Some(due_ms) if due_ms <= now_ms => self.ask(CheckKind::RestoreVerification(None), now_ms).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Compares names, options and indexes of all collections with the source, if it is time to. A source in
+    /// which they differ may have other documents too, so a full comparison follows, which also repairs them.
+    async fn compare_definitions(&mut self) -> Result<(), Fault> {
+        let interval = self.set.ctx.tuning.definitions_interval;
+        if interval.is_zero() || self.compared.elapsed() < interval || !self.set.live_status.last_report().is_streamed()
+        {
+            return Ok(());
+        }
+        self.compared = Instant::now();
+        match source::record_definitions(&self.set, &self.reach).await {
+            // The next comparison may succeed, and the state of agent and source is reported elsewhere.
+            Err(Fault::Blocked(why) | Fault::Retry(why)) => tracing::info!("the definitions were not compared: {why}"),
+            Err(fenced) => return Err(fenced),
+            Ok(true) => self.ask_comparison(true).await?,
+            Ok(false) => {}
+        }
+        Ok(())
+    }
+
+    /// Copies the collections that have entered the backup. A failure is returned as text, since it must not hold up checks.
+    async fn copy_entered(&mut self) -> Result<Option<String>, Fault> {
+        let live = &self.set.live_status;
+        let rests = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
+        if live.uncovered().is_none() || !live.last_report().is_streamed() || rests {
+            return Ok(None);
+        }
+        let recent = self.copied.filter(|(at, pause)| at.elapsed() < *pause + COPY_PAUSE.end);
+        let failure = match source::entering::copy_all(&self.set, &self.reach).await {
+            Ok(false) => return Ok(None),
+            Ok(true) => None,
+            Err(Fault::Blocked(why) | Fault::Retry(why)) => Some(format!("a collection cannot be copied: {why}")),
+            Err(fenced) => return Err(fenced),
+        };
+        let pause = recent.map_or(COPY_PAUSE.start, |(_, pause)| (2 * pause).min(COPY_PAUSE.end));
+        self.copied = Some((Instant::now(), pause));
+        Ok(failure)
+    }
+
+    /// Requests a comparison if the head has lost blocks, unless scheduled comparisons are turned off.
+    async fn request_healing(&mut self, state: &State) -> Result<(), Fault> {
+        let may_ask = self.set.ctx.tuning.comparison_interval_s > 0
+            && self.set.live_status.last_report().is_streamed()
+            && self.healing_asked.is_none_or(|(asked, pause)| asked.elapsed() >= pause);
+        if !source::healing::is_due(state, &self.set.id) {
+            self.healing_asked = None;
+        } else if may_ask {
+            let pause = self.healing_asked.map_or(HEALING_PAUSE.start, |(_, pause)| 2 * pause);
+            self.healing_asked = Some((Instant::now(), pause.min(HEALING_PAUSE.end)));
+            self.ask_comparison(false).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the structure if the fence is gone, since whatever deleted it may have deleted more. A store without a claim may
+    /// only be unmounted; the node reports that, and nothing is recorded as damage.
+    async fn watch_fence(&mut self) -> Result<(), Fault> {
+        let fence = self.set.repository.fence();
+        let Some(fence) = fence.filter(|_| self.fence_seen.elapsed() >= FENCE_EVERY) else {
+            return Ok(());
+        };
+        self.fence_seen = Instant::now();
+        // The node reports a store that does not answer, and the writers notice a successor.
+        let is_lost = matches!(fence.is_there().await, Ok(false))
+            && matches!(ownership::owner(self.set.ctx.objects.as_ref()).await, Ok(Some(_)));
+        if is_lost {
+            tracing::warn!("another program has deleted objects of this backup; its structure is verified");
+            self.ask(CheckKind::Structure, self.set.ctx.host.clock.now_ms()).await?;
+            fence.write().await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_comparison(&self, full: bool) -> Result<(), Fault> {
+        let kind = CheckKind::Source { full, dry_run: false };
+        self.ask(kind, self.set.ctx.host.clock.now_ms()).await
+    }
+
+    async fn begin_scrub_cycle(&self, record: &ReplicaSet, now_ms: i64) -> Result<(), Fault> {
+        let cycle = ScrubCycle {
+            begun_ms: now_ms,
+            ..ScrubCycle::default()
+        };
+        let command = Command::SetScrubCycle {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            scrub_cycle: cycle,
+        };
+        submit(&self.set.ctx.control, command).await?;
+        Ok(())
+    }
+
+    async fn ask(&self, kind: CheckKind, asked_ms: i64) -> Result<(), Fault> {
+        ask_check(&self.set.ctx, &self.set.id, kind, asked_ms).await?;
+        Ok(())
+    }
+}
+
+/// The check to carry out next. Those that users asked for come before the daily scrub.
+fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
+    // The leader checks the copies.
+    let running = checks
+        .iter()
+        .filter(|(_, check)| check.is_running() && check.kind.copy().is_none());
+    running
+        .min_by_key(|(number, check)| (check.kind == CheckKind::Scrub, **number))
+        .map(|(number, check)| (*number, check))
+}
+
+impl Work for CheckWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        damage::record_damage_from_reads(&self.set).await?;
+        if let Some(why) = self.copy_entered().await? {
+            return Ok(NextStep::Retry(COPY_PAUSE.start, why));
+        }
+        let (state, record) = self.set.record()?;
+        let known = state.integrity_of(&self.set.id);
+        let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {
+            self.watch_fence().await?;
+            self.request_due_checks(&record, known, state.level).await?;
+            if record.phase == Phase::Complete && state.level > Level::FIRST {
+                self.request_healing(&state).await?;
+                self.compare_definitions().await?;
+            }
+            let (tuning, now_ms) = (&self.set.ctx.tuning, self.set.ctx.now_ms());
+            let due = known.into_iter().flat_map(|known| {
+                let comparison = scrub::comparison_due(known, tuning.comparison_interval_s);
+                comparison
+                    .into_iter()
+                    .chain(scrub::verification_due(known, tuning.verification_interval_s))
+            });
+            let next_ms = due.filter(|ms| *ms > now_ms).min();
+            return Ok(next_ms.map_or(NextStep::Idle, |ms| NextStep::after_ms(ms - now_ms)));
+        };
+        Run::new(self.set.clone(), self.reach.clone(), number, check)?
+            .carry_out()
+            .await?;
+        Ok(NextStep::DONE)
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let (set, blocks) = (self.set.clone(), self.set.block_gauge());
+        Some(Box::new(move || {
+            let state = set.ctx.control.state();
+            let running = state.integrity_of(&set.id).and_then(|known| next(&known.checks));
+            let (bytes, took_ms) = running.map_or((0, 0), |(_, check)| {
+                (check.standing.counts.bytes, check.standing.took_ms)
+            });
+            Progress {
+                achieved: bytes,
+                activity: blocks().activity.map(|reads| reads + took_ms),
+            }
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_cluster::integrity::{CheckProgress, CheckState};
+
+    use super::*;
+
+    #[test]
+    fn what_users_ask_for_goes_first_in_the_order_of_asking() {
+        let check = |kind, state| Check {
+            token: 1,
+            kind,
+            snapshot: None,
+            asked_ms: 0,
+            standing: CheckProgress {
+                state,
+                ..CheckProgress::default()
+            },
+        };
+        let mut checks = BTreeMap::from([
+            (1, check(CheckKind::Data, CheckState::Finished)),
+            (2, check(CheckKind::Scrub, CheckState::Running)),
+            (3, check(CheckKind::Structure, CheckState::Running)),
+            (4, check(CheckKind::Data, CheckState::Running)),
+        ]);
+        for want in [Some(3), Some(4), Some(2), None] {
+            assert_eq!(next(&checks).map(|(number, _)| number), want);
+            if let Some(done) = want {
+                checks.remove(&done);
+            }
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Runs one check from its start, or from where it was interrupted, to its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::Command;
+use headwater_cluster::integrity::{Check, CheckKind, CheckProgress, CheckState, DamageKind, ScrubCycle};
+use headwater_model::{Optime, SnapshotId, limits};
+use headwater_node::submit::submit;
+use headwater_node::work::Fault;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::finding::Finding;
+use super::source::sides::Reach;
+
+/// How often progress is reported. After a crash at most this much is repeated.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The position of a check, stored in the control state as JSON.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// Whether all images were checked.
+    pub images_done: bool,
+    /// The last pack that was read.
+    pub packs_after: String,
+    /// Whether all packs were read.
+    pub packs_done: bool,
+    /// How far the oplog of each incarnation was read.
+    pub oplog: BTreeMap<u64, Optime>,
+    /// The objects that this check found damaged.
+    pub found: BTreeSet<String>,
+}
+
+/// A running check.
+pub(super) struct Run {
+    pub set: Arc<ReplicaSetContext>,
+    pub reach: Reach,
+    pub kind: CheckKind,
+    pub snapshot: Option<SnapshotId>,
+    pub standing: CheckProgress,
+    pub cursor: Cursor,
+    /// For a daily scrub: the scrub cycle that it belongs to.
+    pub cycle: Option<ScrubCycle>,
+    number: u64,
+    began: Instant,
+    took_before_ms: u64,
+    last_report: Instant,
+}
+
+impl Run {
+    /// Begins a check, or resumes it.
+    pub fn new(set: Arc<ReplicaSetContext>, reach: Reach, number: u64, check: &Check) -> Result<Run, Fault> {
+        let text = check.standing.cursor_json.as_str();
+        let cursor = match text {
+            "" => Cursor::default(),
+            text => serde_json::from_str(text).map_err(|e| Fault::Retry(format!("check {number}: {e}")))?,
+        };
+        tracing::info!(check = number, kind = ?check.kind, "a check {}", match text {
+            "" => "begins",
+            _ => "continues where it was interrupted",
+        });
+        let now = Instant::now();
+        Ok(Run {
+            kind: check.kind.clone(),
+            snapshot: check.snapshot.clone(),
+            took_before_ms: check.standing.took_ms,
+            standing: check.standing.clone(),
+            cursor,
+            cycle: None,
+            number,
+            began: now,
+            last_report: now,
+            set,
+            reach,
+        })
+    }
+
+    /// Carries the check out. After a fault that may pass, it resumes from its last report.
+    pub async fn carry_out(mut self) -> Result<(), Fault> {
+        let outcome = self.look().await;
+        match outcome {
+            Ok(()) => self.standing.state = CheckState::Finished,
+            Err(Fault::Blocked(text)) => {
+                self.standing.state = CheckState::Failed;
+                self.standing.error = Some(text);
+            }
+            Err(passing) => return Err(passing),
+        }
+        if self.standing.state == CheckState::Finished {
+            self.clear_repaired().await?;
+            self.end_scrub_step().await?;
+        }
+        self.standing.ended_ms = Some(self.set.ctx.host.clock.now_ms());
+        self.standing.cursor_json.clear();
+        self.submit().await?;
+        let standing = &self.standing;
+        tracing::info!(
+            check = self.number,
+            faults = standing.faults,
+            bytes = standing.counts.bytes,
+            seconds = standing.took_ms / 1000,
+            error = standing.error,
+            "a check ended"
+        );
+        Ok(())
+    }
+
+    async fn look(&mut self) -> Result<(), Fault> {
+        if let CheckKind::RestoreVerification(at) = self.kind {
+            return self.prove(at).await;
+        }
+        if let CheckKind::Source { full, dry_run } = self.kind {
+            return self.compare(full, dry_run).await;
+        }
+        if self.find_archived().await? {
+            return Ok(());
+        }
+        if !self.cursor.images_done {
+            self.images().await?;
+            self.cursor.images_done = true;
+        }
+        match self.kind {
+            // The blocks of a single snapshot were read together with its image.
+            CheckKind::Data | CheckKind::Structure if self.snapshot.is_some() => Ok(()),
+            CheckKind::Structure => self.oplog(false).await,
+            CheckKind::Data | CheckKind::Scrub => {
+                self.packs().await?;
+                self.oplog(true).await
+            }
+            CheckKind::RestoreVerification(_) | CheckKind::Source { .. } | CheckKind::Copy { .. } => Ok(()),
+        }
+    }
+
+    /// Records damage: in the control state, and in the findings of this check.
+    pub async fn find(&mut self, finding: Finding) -> Result<(), Fault> {
+        let object = finding.object.clone();
+        let first = self.cursor.found.insert(object);
+        let recorded = super::damage::repair_or_record(&self.set, finding, self.snapshot.is_some()).await?;
+        if first {
+            self.standing.faults += u64::from(!recorded.repaired);
+            self.standing.repaired += u64::from(recorded.repaired);
+            self.standing.findings.push(recorded.text);
+        }
+        Ok(())
+    }
+
+    /// An object was read completely and is whole: clears damage that was recorded for it.
+    pub async fn sound(&mut self, object: &str) -> Result<(), Fault> {
+        let state = self.set.state()?;
+        let known = state.integrity_of(&self.set.id);
+        if !self.cursor.found.contains(object) && known.is_some_and(|known| known.damage.contains_key(object)) {
+            super::damage::clear_damage(&self.set, object).await?;
+        }
+        Ok(())
+    }
+
+    /// After a check of all data, clears the damage of every object in which it found none.
+    async fn clear_repaired(&mut self) -> Result<(), Fault> {
+        // With this many damaged objects, some are not recorded by name.
+        let too_many = self.cursor.found.len() >= limits::DAMAGE_KEPT_PER_SET;
+        if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many || !self.cursor.packs_done {
+            return Ok(());
+        }
+        let state = self.set.state()?;
+        let known = state
+            .integrity_of(&self.set.id)
+            .into_iter()
+            .flat_map(|known| &known.damage);
+        let whole = known.filter(|(object, damage)| {
+            !matches!(damage.kind, DamageKind::RestoreVerification | DamageKind::Source)
+                && !self.cursor.found.contains(*object)
+        });
+        for (object, _) in whole {
+            super::damage::clear_damage(&self.set, object).await?;
+        }
+        Ok(())
+    }
+
+    async fn end_scrub_step(&mut self) -> Result<(), Fault> {
+        if let Some(cycle) = &mut self.cycle {
+            cycle.last_scrub_ms = Some(self.set.ctx.host.clock.now_ms());
+            self.submit_scrub_cycle().await?;
+        }
+        Ok(())
+    }
+
+    /// Reports progress, if it is time to.
+    pub async fn report_progress(&mut self) -> Result<(), Fault> {
+        if self.last_report.elapsed() < REPORT_INTERVAL {
+            return Ok(());
+        }
+        self.last_report = Instant::now();
+        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|e| Fault::Retry(e.to_string()))?;
+        self.submit_scrub_cycle().await?;
+        self.submit().await
+    }
+
+    async fn submit_scrub_cycle(&self) -> Result<(), Fault> {
+        let Some(cycle) = self.cycle.clone() else { return Ok(()) };
+        let (_, record) = self.set.record()?;
+        let command = Command::SetScrubCycle {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            scrub_cycle: cycle,
+        };
+        submit(&self.set.ctx.control, command).await?;
+        Ok(())
+    }
+
+    async fn submit(&mut self) -> Result<(), Fault> {
+        self.standing.took_ms = self.took_before_ms + self.began.elapsed().as_millis() as u64;
+        let (_, record) = self.set.record()?;
+        let command = Command::UpdateCheck {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            number: self.number,
+            standing: Box::new(self.standing.clone()),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,338 @@
+//! Decides what becomes of differences: they are confirmed at the primary, reported, and repaired.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use headwater_backup::replica_set::head_requests::RepairKind;
+use headwater_cluster::HoldCause;
+use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
+use headwater_head::{Head, LostRange, Repair};
+use headwater_model::{Namespace, Ts, limits};
+use headwater_node::work::Fault;
+use headwater_protocol::comparison::ComparedMember::{Primary, Secondary};
+use headwater_protocol::comparison::Layout;
+use tokio::time::Instant;
+
+use super::definitions;
+use super::documents::{self, Difference, Suspects};
+use super::ranges::{Compared, Range, Ranges, has_views};
+use super::sides::Sides;
+use crate::damage::{clear_damage, repair_or_record};
+use crate::finding::Finding;
+
+/// How often a document is read that changes each time. After that it is left to the next comparison.
+const LOOKS: usize = 3;
+/// How long corrections wait for others. Each repair is a snapshot, and a failover repeats what came after the last.
+pub(super) const CORRECTIONS_WAIT: Duration = Duration::from_secs(120);
+/// The memory that a correction takes beside its document.
+const CORRECTION_BYTES: u64 = 128;
+
+/// Corrections that have not taken effect yet.
+struct Pending {
+    since: Instant,
+    bytes: u64,
+    /// For each collection the first difference, and the number of all.
+    collections: BTreeMap<Namespace, (String, u64)>,
+}
+
+/// What becomes of differences.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// They are recorded as damage.
+    Report,
+    /// They are recorded as damage until they are repaired.
+    Repair,
+    /// They are documents that the head has lost. The source has not left its oplog, so nothing is recorded or held.
+    Heal,
+}
+
+/// Compares definitions and ranges, and counts what it finds.
+pub(super) struct Comparer {
+    pub sides: Sides,
+    pub progress: CheckProgress,
+    pub position: Comparison,
+    /// In [`Mode::Heal`], the lost ranges of the collection that is compared.
+    pub lost: Vec<LostRange>,
+    mode: Mode,
+    pending: Option<Pending>,
+    /// The collections with differences that stay.
+    unrepaired: BTreeSet<Namespace>,
+}
+
+/// The name under which differences of a collection are recorded as damage.
+fn object(namespace: &Namespace) -> String {
+    format!("source/{namespace}")
+}
+
+impl Comparer {
+    pub fn new(sides: Sides, mut progress: CheckProgress, mode: Mode) -> Comparer {
+        Comparer {
+            sides,
+            position: progress.comparison.take().unwrap_or_default(),
+            progress,
+            lost: Vec::new(),
+            mode,
+            pending: None,
+            unrepaired: BTreeSet::new(),
+        }
+    }
+
+    /// The progress from which an interrupted comparison may continue; none while corrections are in memory only.
+    pub fn durable_progress(&self) -> Option<CheckProgress> {
+        self.pending.is_none().then(|| CheckProgress {
+            comparison: Some(self.position.clone()),
+            ..self.progress.clone()
+        })
+    }
+
+    /// Compares collections, options, indexes and views.
+    pub async fn definitions(&mut self) -> Result<(), Fault> {
+        let suspects = definitions::look(&self.sides, Secondary).await?;
+        if !suspects.is_empty() {
+            let mut confirmed = definitions::look(&self.sides, Primary).await?;
+            for (uuid, suspect) in suspects {
+                match confirmed.remove(&uuid) {
+                    Some(found) => {
+                        if self.found(&found.namespace, &found.what, 1, 0).await? {
+                            self.sides.repair.correct_definition(uuid, found.source);
+                        }
+                    }
+                    None if self.sides.repair.was_redefined(uuid) => {}
+                    None => self.on_secondary_only(&suspect.namespace, "the definition"),
+                }
+            }
+            // The documents of a missing collection can be compared once the head has that collection.
+            self.repair().await?;
+        }
+        let open = |head: &Head, _: &Repair| {
+            let views = head
+                .collections()
+                .filter(|one| has_views(one) && one.namespace().is_kept());
+            views
+                .map(|views| Ranges::open(head, views, None))
+                .collect::<Result<Vec<_>, _>>()
+        };
+        for mut views in self.sides.head(open).await?? {
+            let all = views.next().await?;
+            self.range(&views, &all).await?;
+        }
+        Ok(())
+    }
+
+    /// Compares a range.
+    pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), Fault> {
+        let (namespace, most) = (&ranges.of.namespace, limits::COMPARED_RANGE_MAX_DOCUMENTS as u64);
+        // The other half of the limit is for documents that only the source has.
+        if range.digest.documents > most / 2 {
+            self.position.has_gaps = true;
+            self.sides.left_open();
+            let count = range.digest.documents;
+            self.remark(format!(
+                "{namespace}: {count} documents were not compared: the source cannot read them in ranges of _id"
+            ));
+            return Ok(());
+        }
+        // A secondary that lacks a document would agree with a head that has lost it.
+        let member = if self.mode == Mode::Heal { Primary } else { Secondary };
+        match documents::suspects(&self.sides, member, ranges, range).await? {
+            Some(mut suspects) => {
+                while !suspects.is_empty() {
+                    self.settle(&ranges.of, documents::next_batch(&mut suspects)).await?;
+                    self.repair_if_due().await?;
+                }
+            }
+            None => {
+                let what = format!("more than {} documents are missing in the backup", most / 2);
+                self.leave(namespace, &what, 1, &self.resync()).await?;
+            }
+        }
+        self.position.documents += range.digest.documents;
+        self.progress.counts.bytes += range.bytes;
+        self.repair_if_due().await
+    }
+
+    /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.
+    pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+        if self.mode == Mode::Heal {
+            return self.settle_lost(of, suspects).await;
+        }
+        for _ in 0..LOOKS {
+            let first = documents::look(&self.sides, of, Secondary, suspects).await?;
+            let different = first.different.into_iter().map(|one| (one.key, one.suspect));
+            let mut second = documents::look(&self.sides, of, Primary, different.collect()).await?;
+            if let Some(equal) = second.equal.first() {
+                self.on_secondary_only(&of.namespace, &self.document(of, &equal.id));
+            }
+            self.correct(of, second.different).await?;
+            suspects = first.undecided;
+            suspects.append(&mut second.undecided);
+        }
+        if !suspects.is_empty() {
+            self.sides.left_open();
+        }
+        Ok(())
+    }
+
+    /// Copies the suspects that are lost. Any other difference is left to a comparison that reports it and places a hold.
+    async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+        suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
+        for _ in 0..LOOKS {
+            let seen = documents::look(&self.sides, of, Primary, suspects).await?;
+            self.correct(of, seen.different).await?;
+            suspects = seen.undecided;
+        }
+        if !suspects.is_empty() {
+            self.sides.left_open();
+        }
+        Ok(())
+    }
+
+    async fn correct(&mut self, of: &Compared, all: Vec<Difference>) -> Result<(), Fault> {
+        let Some(first) = all.first() else { return Ok(()) };
+        let what = format!("{} {}", self.document(of, &first.suspect.id), first.what);
+        let bytes: usize = all.iter().flat_map(|one| &one.source).map(|copy| copy.len()).sum();
+        if self.found(&of.namespace, &what, all.len() as u64, bytes as u64).await? {
+            for one in all {
+                self.sides
+                    .repair
+                    .correct_document(of.uuid, one.key, one.source.as_deref());
+            }
+        }
+        Ok(())
+    }
+
+    /// Names a document by its `_id`, unless the deployment is encrypted: findings and alerts are not.
+    fn document(&self, of: &Compared, id: &[u8]) -> String {
+        let (set, state) = (&self.sides.set, self.sides.set.ctx.control.state());
+        let is_plain = state
+            .deployments
+            .get(set.id.deployment())
+            .is_some_and(|known| known.key.is_none());
+        let id: Option<bson::Document> = bson::deserialize_from_slice(id).ok().filter(|_| is_plain);
+        let kind = if of.layout == Layout::Views { "view" } else { "document" };
+        let Some(id) = id.and_then(|mut id| id.remove("_id")) else {
+            return format!("a {kind}");
+        };
+        let id = id.into_relaxed_extjson().to_string();
+        let (shown, rest) = id.split_at(id.floor_char_boundary(limits::SHOWN_ID_BYTES));
+        format!("the {kind} with _id {shown}{}", if rest.is_empty() { "" } else { "…" })
+    }
+
+    /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
+    async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, Fault> {
+        if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
+            let cure = match self.mode == Mode::Report {
+                true => format!(
+                    "`headwater verify source {} --full` repairs it",
+                    self.sides.set.id.deployment()
+                ),
+                false => self.resync(),
+            };
+            self.leave(namespace, what, count, &cure).await?;
+            return Ok(false);
+        }
+        let pending = self.pending.get_or_insert_with(|| Pending {
+            since: Instant::now(),
+            bytes: 0,
+            collections: BTreeMap::new(),
+        });
+        let bytes = bytes + count * CORRECTION_BYTES;
+        pending.bytes += bytes;
+        self.position.copied_bytes += bytes;
+        let (_, all) = pending
+            .collections
+            .entry(namespace.clone())
+            .or_insert((what.to_owned(), 0));
+        *all += count;
+        if self.mode == Mode::Repair && *all == count && !self.unrepaired.contains(namespace) {
+            self.record_damage(namespace, what).await?;
+        }
+        Ok(true)
+    }
+
+    fn resync(&self) -> String {
+        let name = self.sides.set.id.deployment();
+        format!("there are too many differences to repair: run `headwater deployment resync {name}`")
+    }
+
+    /// Records differences that stay.
+    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, cure: &str) -> Result<(), Fault> {
+        self.progress.faults += count;
+        self.position.has_differences = true;
+        self.sides.left_open();
+        if self.unrepaired.insert(namespace.clone()) {
+            if self.mode != Mode::Heal {
+                self.record_damage(namespace, &format!("{what}; {cure}")).await?;
+            }
+            self.remark(format!("{namespace}: {what}; {cure}"));
+        }
+        Ok(())
+    }
+
+    async fn record_damage(&self, namespace: &Namespace, detail: &str) -> Result<(), Fault> {
+        let finding = Finding {
+            kind: DamageKind::Source,
+            ..Finding::blocks(&object(namespace), detail)
+        };
+        repair_or_record(&self.sides.set, finding, false).await.map(drop)
+    }
+
+    fn on_secondary_only(&mut self, namespace: &Namespace, what: &str) {
+        self.remark(format!(
+            "{namespace}: {what} differed on a secondary only; the backup has what the primary has"
+        ));
+    }
+
+    pub fn remark(&mut self, text: String) {
+        if self.progress.findings.len() < limits::CHECK_FINDINGS_KEPT {
+            tracing::warn!("comparison with the source: {text}");
+            self.progress.findings.push(text);
+        }
+    }
+
+    async fn repair_if_due(&mut self) -> Result<(), Fault> {
+        let is_due =
+            |pending: &Pending| pending.bytes >= limits::REPAIR_BYTES || pending.since.elapsed() >= CORRECTIONS_WAIT;
+        if self.pending.as_ref().is_some_and(is_due) {
+            self.repair().await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the pending corrections take effect.
+    pub async fn repair(&mut self) -> Result<(), Fault> {
+        let collections = self
+            .pending
+            .take()
+            .map(|pending| pending.collections)
+            .unwrap_or_default();
+        if self.mode == Mode::Heal {
+            return self.sides.publish_additions(RepairKind::Healing).await;
+        }
+        let Some((namespace, (what, _))) = collections.first_key_value() else {
+            return Ok(());
+        };
+        let (set, example) = (self.sides.set.clone(), format!("{namespace}: {what}"));
+        if self.progress.repaired == 0 {
+            // The backup may have the last copy of what the source has lost. The hold keeps it, and its alert outlasts
+            // the repair, so it comes first.
+            let before = self.sides.head(|head, _| head.applied().ts).await?;
+            let reason = format!("the source differed from its oplog ({example}), so the backup copies that again");
+            set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
+            self.sides.reach(Ts(before.0.saturating_add(1))).await?;
+        }
+        let at = self.sides.publish_repair(RepairKind::Difference(example)).await?;
+        for (namespace, (what, count)) in collections {
+            self.progress.repaired += count;
+            let more = match count {
+                1 => String::new(),
+                _ => format!(", and {} more differ", count - 1),
+            };
+            self.remark(format!("{namespace}: {what}{more}; repaired at {at}"));
+            if !self.unrepaired.contains(&namespace) {
+                clear_damage(&set, &object(&namespace)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! Narrows a range down to the documents that differ, in three steps: the digest of the range, a fingerprint of each
+//! document, and the documents themselves.
+//!
+//! The first two steps give *suspects* only, since the source may have been read after the head's position. The third
+//! step watches the oplog, and so knows which differences an entry explains.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use headwater_head::{Head, Repair};
+use headwater_model::limits;
+use headwater_node::work::Fault;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw;
+use headwater_protocol::comparison::{ComparedMember, FINGERPRINT, LENGTH, Layout, Wanted, is_view_of_buckets};
+
+use super::ranges::{Compared, Range, Ranges, Summary, id_of};
+use super::sides::{Sides, malformed};
+
+/// Documents that may differ.
+pub(super) type Suspects = BTreeMap<DocumentKey, Summary>;
+
+/// The suspects of a range; `None` if the source has too many documents there to list them.
+pub(super) async fn suspects(
+    sides: &Sides,
+    member: ComparedMember,
+    ranges: &Ranges,
+    range: &Range,
+) -> Result<Option<Suspects>, Fault> {
+    let read = |wanted: Wanted| sides.source(member, ranges.at, ranges.of.read(wanted));
+    // If the collection is gone, a later entry drops it here too.
+    let source = match read(Wanted::Digest(range.bounds.clone())).await? {
+        Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => {
+            if source.until <= ranges.at {
+                return Ok(None);
+            }
+            // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
+            sides.reach(source.until).await?;
+            let (namespace, name) = (&ranges.of.namespace, sides.set.id.deployment());
+            return Err(Fault::Retry(format!(
+                "{namespace} has far more documents there; unless they are being loaded, run `headwater deployment resync {name}`"
+            )));
+        }
+        Some(source) if source.digest != range.digest => read(Wanted::Fingerprints(range.bounds.clone())).await?,
+        _ => None,
+    };
+    let Some(source) = source else {
+        return Ok(Some(Suspects::new()));
+    };
+    let source = by_key(source.documents.iter().map(|sent| summary(sent)))?;
+    let backup = by_key(range.documents.iter().cloned())?;
+    Ok(Some(unequal(backup, source, ranges.of.awaits_trim)))
+}
+
+fn summary(sent: &[u8]) -> Summary {
+    let number = |name: &str| Some(raw::find(sent, name).ok()??.number()?.cast_unsigned());
+    Summary {
+        id: id_of(sent),
+        fingerprint: number(FINGERPRINT).unwrap_or(0),
+        length: number(LENGTH).unwrap_or(0),
+    }
+}
+
+fn by_key(all: impl Iterator<Item = Summary>) -> Result<Suspects, Fault> {
+    all.map(|one| Ok((DocumentKey::of_document(&one.id).map_err(malformed)?, one)))
+        .collect()
+}
+
+fn unequal(mut backup: Suspects, mut source: Suspects, awaits_trim: bool) -> Suspects {
+    source.retain(|key, theirs| {
+        backup
+            .remove(key)
+            .is_none_or(|ours| ours.fingerprint != theirs.fingerprint)
+    });
+    if !awaits_trim {
+        source.append(&mut backup);
+    }
+    source
+}
+
+/// Takes as many suspects as one order and its answer can hold, and at least one.
+pub(super) fn next_batch(suspects: &mut Suspects) -> Suspects {
+    let (mut batch, mut id_bytes, mut bytes) = (Suspects::new(), 0, 0);
+    while batch.len() < limits::FETCH_BATCH
+        && id_bytes < limits::FETCH_BATCH_BYTES
+        && bytes < limits::COMPARED_RANGE_BYTES
+        && let Some((key, suspect)) = suspects.pop_first()
+    {
+        id_bytes += 2 * suspect.id.len();
+        bytes += suspect.length;
+        batch.insert(key, suspect);
+    }
+    batch
+}
+
+/// A document that differs.
+pub(super) struct Difference {
+    pub key: DocumentKey,
+    pub suspect: Summary,
+    pub what: &'static str,
+    /// The document at the source; `None` if it has none.
+    pub source: Option<Bytes>,
+}
+
+/// What a look at some suspects has shown.
+#[derive(Default)]
+pub(super) struct Verdicts {
+    /// They stay watched until the next look.
+    pub different: Vec<Difference>,
+    pub equal: Vec<Summary>,
+    /// They changed while they were read.
+    pub undecided: Suspects,
+}
+
+/// Reads suspects on both sides.
+pub(super) async fn look(
+    sides: &Sides,
+    of: &Compared,
+    member: ComparedMember,
+    suspects: Suspects,
+) -> Result<Verdicts, Fault> {
+    let mut verdicts = Verdicts::default();
+    if suspects.is_empty() {
+        return Ok(verdicts);
+    }
+    let (uuid, keys) = (of.uuid, suspects.keys().cloned().collect::<Vec<_>>());
+    let watch = move |head: &Head, repair: &Repair| {
+        head.collection(uuid).filter(|one| !one.is_partial())?;
+        Some((head.applied().ts, head.watch(repair, uuid, &keys)))
+    };
+    let Some((at, backup)) = sides.head(watch).await? else {
+        return Ok(verdicts);
+    };
+    let (backup, ids) = (backup?, suspects.values().map(|suspect| hex::encode(&suspect.id)));
+    let Some(answer) = sides.source(member, at, of.read(Wanted::Copies(ids.collect()))).await? else {
+        return Ok(verdicts);
+    };
+    sides.reach(answer.until).await?;
+    let mut copies = BTreeMap::new();
+    for copy in answer.documents {
+        copies.insert(DocumentKey::of_document(&copy).map_err(malformed)?, copy);
+    }
+    for (key, suspect) in suspects {
+        let source = copies.remove(&key);
+        match difference(of, backup.get(&key).await?.as_deref(), source.as_deref()) {
+            None => verdicts.equal.push(suspect),
+            Some(_) if answer.until > at && sides.repair.was_changed(uuid, &key) => {
+                verdicts.undecided.insert(key, suspect);
+            }
+            Some(what) => verdicts.different.push(Difference {
+                key,
+                suspect,
+                what,
+                source,
+            }),
+        }
+    }
+    Ok(verdicts)
+}
+
+fn difference(of: &Compared, backup: Option<&[u8]>, source: Option<&[u8]>) -> Option<&'static str> {
+    match (backup, source) {
+        (None, None) => None,
+        (None, Some(_)) => Some("is missing in the backup"),
+        (Some(_), None) if of.awaits_trim => None,
+        // A listing leaves out the view of a time series that has lost its buckets.
+        (Some(view), None) if of.layout == Layout::Views && is_view_of_buckets(view) => None,
+        (Some(_), None) => Some("does not exist at the source"),
+        (Some(ours), Some(theirs)) => (of.layout.fingerprint(ours) != of.layout.fingerprint(theirs))
+            .then_some("has different contents at the source"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summaries(all: impl IntoIterator<Item = (i32, u64)>, length: u64) -> Suspects {
+        let one = |(id, fingerprint): (i32, u64)| Summary {
+            id: bson::rawdoc! { "_id": id }.into_bytes(),
+            fingerprint,
+            length,
+        };
+        by_key(all.into_iter().map(one)).unwrap()
+    }
+
+    #[test]
+    fn documents_on_one_side_and_with_other_fingerprints_are_suspects() {
+        let backup = summaries([(1, 10), (2, 20), (3, 30)], 9);
+        let source = summaries([(2, 20), (3, 31), (4, 40)], 9);
+        assert_eq!(
+            unequal(backup.clone(), source.clone(), false),
+            summaries([(1, 10), (3, 31), (4, 40)], 9)
+        );
+        assert_eq!(unequal(backup, source, true), summaries([(3, 31), (4, 40)], 9));
+    }
+
+    #[test]
+    fn a_batch_is_limited_by_number_and_size() {
+        for (length, taken) in [(9, limits::FETCH_BATCH), (1 << 20, 8), (16 << 20, 1)] {
+            let mut all = summaries((0..1500).map(|id| (id, 0)), length);
+            assert_eq!((next_batch(&mut all).len(), all.len()), (taken, 1500 - taken));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Copies the collections that have entered the backup, by a rename or by another filter.
+//!
+//! One page is in memory at a time; the head stores the others like any changes. A copy counts only once it is whole, so after
+//! a failover it begins again.
+
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::head_requests::RepairKind;
+use headwater_head::head::NextPage;
+use headwater_head::{Collection, Head, Repair};
+use headwater_model::{CollectionUuid, Ts};
+use headwater_node::work::Fault;
+use headwater_oplog::raw;
+use headwater_protocol::comparison::{ComparedMember, Wanted, is_page_full};
+use tokio::time::Instant;
+
+use super::comparer::CORRECTIONS_WAIT;
+use super::ranges::{Compared, id_of};
+use super::sides::{Reach, Sides};
+use super::{FAILURE_PAUSE, FAILURES};
+
+/// Copies every collection that the head lacks. Returns whether there were any.
+pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, Fault> {
+    let sides = Sides::open(set, reach).await?;
+    let uncopied = |head: &Head, _: &Repair| Vec::from_iter(head.uncopied(head.filter()).map(Collection::uuid));
+    let all = sides.head(uncopied).await?;
+    let (mut published, mut has_news, mut outcome) = (Instant::now(), false, Ok(!all.is_empty()));
+    for uuid in &all {
+        match copy(&sides, *uuid).await {
+            Ok(()) => has_news = true,
+            // A collection that the source does not let the agent read must not keep the others out.
+            Err(fault) if sides.reach(Ts::ZERO).await.is_ok() && set.live_status.last_report().is_streamed() => {
+                outcome = Err(fault)
+            }
+            Err(fault) => return Err(fault),
+        }
+        if has_news && (all.last() == Some(uuid) || published.elapsed() >= CORRECTIONS_WAIT) {
+            patiently(async || sides.publish_additions(RepairKind::Copy).await).await?;
+            (published, has_news) = (Instant::now(), false);
+        }
+    }
+    outcome
+}
+
+async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), Fault> {
+    sides
+        .change_head(Ts::ZERO, move |head, repair| head.begin_copy(repair, uuid))
+        .await?;
+    let mut next = NextPage::After(None);
+    while let NextPage::After(last) = next {
+        let after = last.map(|last| hex::encode(id_of(&last)));
+        next = patiently(async || page(sides, uuid, after.clone()).await).await?;
+    }
+    Ok(())
+}
+
+/// Repeats a step, so that an election or a long checkpoint does not cost the pages that are there.
+async fn patiently<T>(step: impl AsyncFn() -> Result<T, Fault>) -> Result<T, Fault> {
+    for _ in 0..FAILURES {
+        match step().await {
+            Err(Fault::Retry(why)) => tracing::info!("the copy of a collection is interrupted, and continues: {why}"),
+            ended => return ended,
+        }
+        tokio::time::sleep(FAILURE_PAUSE).await;
+    }
+    step().await
+}
+
+async fn page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Result<NextPage, Fault> {
+    let begin = move |head: &Head, repair: &Repair| {
+        let collection = head.begin_page(repair, uuid)?;
+        Some((
+            head.applied().ts,
+            Compared::of(head, collection),
+            collection.is_capped(),
+        ))
+    };
+    let Some((at, of, is_capped)) = sides.head(begin).await? else {
+        return Ok(NextPage::None);
+    };
+    if after.is_none() {
+        tracing::info!(collection = %of.namespace, "copying a collection that has entered the backup");
+    }
+    let read = of.read(Wanted::Page { after, is_capped });
+    let Some(answer) = sides.source(ComparedMember::Secondary, at, read).await? else {
+        return Ok(NextPage::None);
+    };
+    let bytes = answer.documents.iter().map(|document| document.len() as u64).sum();
+    // Servers reject the greatest value as a lower bound.
+    let is_greatest =
+        |document: &[u8]| !is_capped && raw::id_of(document).is_ok_and(|id| id.kind == raw::kind::MAX_KEY);
+    let is_last =
+        !is_page_full(answer.digest.documents, bytes) || answer.documents.last().is_none_or(|last| is_greatest(last));
+    let at_least = if is_capped { answer.until } else { Ts::ZERO };
+    let end = move |head: &mut Head, repair: &Repair| head.end_page(repair, answer.documents, is_last);
+    Ok(sides.change_head(at_least, end).await??)
+}

@@ -1,0 +1,242 @@
+//! The two sides of a comparison: the head, which another child has, and the source, which the agent reads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::comparison::SourceReads;
+use headwater_backup::replica_set::head_requests::{HeadOwner, ReadRequest, RepairKind, RepairRequest};
+use headwater_head::{Head, Repair};
+use headwater_model::Ts;
+use headwater_node::work::Fault;
+use headwater_protocol::agent::StreamFault;
+use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember, ContentDigest};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// How long the agent may be silent about an order: two of its polls may be lost. One of release 0.1.0 never reports.
+const AGENT_WITHIN: Duration = Duration::from_secs(25);
+/// How long the head may take. It may have to wait 21 s for an entry of an idle source, and then write an image.
+const HEAD_WITHIN: Duration = Duration::from_secs(60);
+
+/// What the agent has read.
+pub(super) struct SourceAnswer {
+    pub documents: Vec<Bytes>,
+    pub digest: ContentDigest,
+    /// No later entry had an effect on it.
+    pub until: Ts,
+}
+
+/// How a comparison reaches the head and the agent.
+#[derive(Clone)]
+pub struct Reach {
+    /// The owner of the head.
+    pub head: Arc<dyn HeadOwner>,
+    /// The orders to the agent.
+    pub source: Arc<SourceReads>,
+}
+
+impl Reach {
+    async fn read<T: Send + 'static>(
+        &self,
+        set: &ReplicaSetContext,
+        at_least: Ts,
+        read: impl FnOnce(&mut Head) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        let (answer, answered) = oneshot::channel();
+        let read = Box::new(move |head: &mut Head| _ = answer.send(read(head)));
+        of_head(set, self.head.read(ReadRequest { at_least, read }), answered).await
+    }
+}
+
+/// Access to both sides. Every call fails once the head was opened again, since the repair has missed entries then.
+pub(super) struct Sides {
+    pub set: Arc<ReplicaSetContext>,
+    pub repair: Repair,
+    reach: Reach,
+    /// The latest position of the source that an answer shows.
+    read_until: Mutex<Ts>,
+    /// See [`Sides::take_left_open`].
+    left_open: AtomicBool,
+}
+
+async fn of_head<T>(
+    set: &ReplicaSetContext,
+    request: impl Future<Output = ()>,
+    answer: oneshot::Receiver<T>,
+) -> Result<T, Fault> {
+    match tokio::time::timeout(HEAD_WITHIN, request.then(|()| answer)).await {
+        Ok(answer) => answer.map_err(|_| interrupted()),
+        Err(_) => Err(late(set.live_status.undecided_from())),
+    }
+}
+
+/// Why the head has not answered. It waits while a transaction is undecided.
+fn late(undecided_from: Option<Ts>) -> Fault {
+    Fault::Retry(match undecided_from {
+        Some(prepared) => format!(
+            "the transaction that was prepared at {prepared} is neither committed nor aborted; its coordinator may be down"
+        ),
+        None => "the head does not keep up with the source; see `headwater status`".to_owned(),
+    })
+}
+
+fn interrupted() -> Fault {
+    Fault::Retry("the head was opened again, or a collection was altered while it was repaired".to_owned())
+}
+
+impl Sides {
+    pub async fn open(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<Sides, Fault> {
+        let repair = reach.read(set, Ts::ZERO, Head::begin_repair).await?;
+        Ok(Sides {
+            set: set.clone(),
+            reach: reach.clone(),
+            repair,
+            read_until: Mutex::new(Ts::ZERO),
+            left_open: AtomicBool::new(false),
+        })
+    }
+
+    /// Runs a quick read on the head.
+    pub async fn head<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        self.head_from(Ts::ZERO, read).await
+    }
+
+    /// Waits until the repair has followed all entries up to this position.
+    pub async fn reach(&self, at: Ts) -> Result<(), Fault> {
+        self.head_from(at, |_, _| ()).await
+    }
+
+    async fn head_from<T: Send + 'static>(
+        &self,
+        at_least: Ts,
+        read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        self.change_head(at_least, move |head, repair| {
+            head.as_if_without(repair, |head| read(head, repair))
+        })
+        .await
+    }
+
+    /// Runs a quick change on the head, once it has reached a position.
+    pub async fn change_head<T: Send + 'static>(
+        &self,
+        at_least: Ts,
+        change: impl FnOnce(&mut Head, &Repair) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        let repair = self.repair.clone();
+        let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| change(head, &repair));
+        self.reach
+            .read(&self.set, at_least, checked)
+            .await?
+            .ok_or_else(interrupted)
+    }
+
+    /// Lets the corrections take effect, and returns at which position.
+    pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, Fault> {
+        let (repair, (answer, answered)) = (self.repair.clone(), oneshot::channel());
+        of_head(
+            &self.set,
+            self.reach.head.repair(RepairRequest { repair, kind, answer }),
+            answered,
+        )
+        .await
+    }
+
+    /// Lets corrections take effect that only add what the head lacks.
+    pub async fn publish_additions(&self, kind: RepairKind) -> Result<(), Fault> {
+        // The image must be newer than all others, and than every deletion that the answers have shown.
+        let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
+        let read_until = *self.read_until.lock();
+        self.reach(next.max(read_until)).await?;
+        self.publish_repair(kind).await.map(drop)
+    }
+
+    /// Records that a document was neither found equal nor corrected.
+    pub fn left_open(&self) {
+        self.left_open.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that has happened since the last call.
+    pub fn take_left_open(&self) -> bool {
+        self.left_open.swap(false, Ordering::Relaxed)
+    }
+
+    /// Lets the agent read the state at this position or a later one; `None` if the collection was dropped.
+    pub async fn source(
+        &self,
+        member: ComparedMember,
+        at: Ts,
+        read: CompareRead,
+    ) -> Result<Option<SourceAnswer>, Fault> {
+        // The header of a frame is BSON, which has signed numbers only.
+        let number = self.set.ctx.host.entropy.number() >> 1;
+        let order = CompareOrder {
+            number,
+            at,
+            member,
+            read,
+        };
+        match self.reach.source.ask(order, AGENT_WITHIN).await {
+            Some((CompareOutcome::Read { digest, until }, documents)) => {
+                let mut read_until = self.read_until.lock();
+                *read_until = until.max(*read_until);
+                Ok(Some(SourceAnswer {
+                    documents,
+                    digest,
+                    until,
+                }))
+            }
+            Some((CompareOutcome::Gone, _)) => {
+                self.left_open();
+                Ok(None)
+            }
+            Some((CompareOutcome::Failed { why }, _)) if member == ComparedMember::Primary => Err(Fault::Retry(
+                format!("a difference is neither confirmed nor repaired: {why}"),
+            )),
+            Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
+            Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
+        }
+    }
+}
+
+/// Why an order got no report. An agent that has lost its source takes no orders, and reports that fault instead.
+fn unanswered(reported: Option<StreamFault>) -> Fault {
+    Fault::Retry(match reported {
+        Some(fault) => fault.to_string(),
+        None => format!(
+            "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
+            AGENT_WITHIN.as_secs()
+        ),
+    })
+}
+
+/// The fault for BSON that cannot be compared.
+pub(super) fn malformed(error: impl std::fmt::Display) -> Fault {
+    Fault::Blocked(format!("a document cannot be compared: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_undecided_transaction_is_not_taken_for_a_slow_head() {
+        assert!(late(Some(Ts::new(7, 1))).to_string().contains("prepared at 7,1"));
+        assert!(late(None).to_string().contains("does not keep up"));
+    }
+
+    #[test]
+    fn an_agent_without_its_source_is_not_called_absent() {
+        let detail = "connection refused".to_owned();
+        let lost = unanswered(Some(StreamFault::Unreachable { detail }));
+        assert_eq!(lost.to_string(), "source not reachable: connection refused");
+        assert!(unanswered(None).to_string().starts_with("no agent"));
+    }
+}

@@ -1,0 +1,199 @@
+//! Restore verification: one instant is rebuilt in two ways, and both must give the same documents.
+//!
+//! It shows two things. The image nearest to the instant, which the daily work made by applying, flushing and compacting,
+//! equals an older image with the oplog replayed on top. And manifests, the oplog, and blocks that changed in between are
+//! readable. It does not show that the source has the same data, nor that blocks which both images share are whole; a
+//! check of the data does that. Collections whose layers have the same blocks in both are equal, and are not read.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_backup::replica_set::{ReplicaSetContext, scratch};
+use headwater_cluster::Level;
+use headwater_cluster::integrity::{DamageKind, VerificationBase, VerificationResult};
+use headwater_head::{Digest, HeadError};
+use headwater_model::{CollectionUuid, Ts};
+use headwater_node::work::Fault;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::integrity::ONLY_ONE_WAY;
+use headwater_restore::materialize::{Extent, PointInTimeData};
+use headwater_restore::plan::Plan;
+use headwater_restore::plan::verification::{self, VerificationPlans};
+use headwater_restorer::{inventory, materialize};
+use headwater_store::objects::StoreError;
+
+use super::finding::Finding;
+use super::run::Run;
+
+/// The object name under which a mismatch is recorded.
+const OBJECT: &str = "proof";
+
+impl Run {
+    /// Verifies the requested instant, or one chosen at random.
+    pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), Fault> {
+        let mut found = inventory(&self.set).await.map_err(retryable)?;
+        found.0.retain(|base| !base.is_damaged());
+        let (bases, ranges, current) = &found;
+        let at = match wanted {
+            Some(at) => at,
+            None => {
+                let spans = verification::provable_ranges(bases, ranges, *current);
+                verification::pick(&spans, self.set.ctx.host.entropy.number()).ok_or_else(only_one_plan)?
+            }
+        };
+        let ways = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
+        let comparison = {
+            let (set, ways, number) = (self.set.clone(), ways.clone(), self.set.ctx.host.entropy.number());
+            let proving = async move {
+                let comparison = compare(&set, &ways, number).await;
+                for way in [0, 1] {
+                    scratch::remove_scratch(&set.ctx, scratch(number, way)).await;
+                }
+                comparison
+            };
+            let ended = self.set.ctx.host.spawn(proving).await;
+            ended??
+        };
+        self.standing.counts.bytes = comparison.bytes;
+        let differing = comparison.differing;
+        self.standing.verification = Some(VerificationResult {
+            at,
+            ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
+            // A daemon of an older release could not read them.
+            bases: match self.set.ctx.control.state().level >= Level::SECOND {
+                true => vec![base(&ways.near), base(&ways.far)],
+                false => Vec::new(),
+            },
+            agree: differing.is_empty(),
+            documents: comparison.documents,
+            bytes: comparison.bytes,
+        });
+        match differing.is_empty() {
+            true => self.sound(OBJECT).await,
+            false => {
+                let detail = format!(
+                    "two independent restores of {at} produce different data: {}",
+                    differing.join("; ")
+                );
+                self.find(Finding {
+                    kind: DamageKind::RestoreVerification,
+                    ..Finding::blocks(OBJECT, &detail)
+                })
+                .await
+            }
+        }
+    }
+}
+
+fn only_one_plan() -> Fault {
+    Fault::Blocked(format!(
+        "{ONLY_ONE_WAY}: a restore verification needs two images of the current incarnation at or before it, with the \
+         oplog from the older one on; take a snapshot, or wait for the next"
+    ))
+}
+
+fn retryable(refusal: Refusal) -> Fault {
+    match refusal.kind {
+        RefusalKind::Unavailable | RefusalKind::StoreFull => Fault::Retry(refusal.message),
+        _ => Fault::Blocked(refusal.message),
+    }
+}
+
+fn base(plan: &Plan) -> VerificationBase {
+    VerificationBase {
+        snapshot: plan.base.snapshot.clone(),
+        at: plan.base.at.ts,
+    }
+}
+
+fn describe_plan(plan: &Plan) -> String {
+    let base = match &plan.base.snapshot {
+        Some(id) => format!("snapshot {id}"),
+        None => "the head's recovery image".to_owned(),
+    };
+    match plan.is_whole_image() {
+        true => base,
+        false => format!("{base} with the oplog from {} on", plan.base.at.ts),
+    }
+}
+
+/// Numbers of temporary folders, in a range that restores do not use.
+/// `number` is random, since each replica set counts its own checks.
+fn scratch(number: u64, way: u64) -> u64 {
+    (1 << 63) | (number << 1) | way
+}
+
+#[derive(Default)]
+struct Compared {
+    documents: u64,
+    bytes: u64,
+    differing: Vec<String>,
+}
+
+async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, Fault> {
+    let near = made(set, &ways.near, scratch(number, 0)).await?;
+    let far = made(set, &ways.far, scratch(number, 1)).await?;
+    let mut compared = Compared::default();
+    let uuids =
+        |made: &PointInTimeData| -> Vec<CollectionUuid> { made.head().collections().map(|c| c.uuid()).collect() };
+    let all: BTreeSet<CollectionUuid> = uuids(&near).into_iter().chain(uuids(&far)).collect();
+    if near.at() != far.at() {
+        compared
+            .differing
+            .push(format!("one ends at {}, the other at {}", near.at(), far.at()));
+    }
+    for uuid in all {
+        match (near.head().collection(uuid), far.head().collection(uuid)) {
+            (Some(one), Some(other)) => {
+                let shape =
+                    |c: &headwater_head::Collection| (c.namespace().clone(), c.options().clone(), c.indexes().to_vec());
+                if shape(one) != shape(other) {
+                    compared
+                        .differing
+                        .push(format!("{} is defined differently", one.namespace()));
+                }
+                let digest = match one.layers() == other.layers() || one.is_partial() || other.is_partial() {
+                    true => continue,
+                    false => near.head().digest(uuid).await.map_err(damaged)?,
+                };
+                let again = far.head().digest(uuid).await.map_err(damaged)?;
+                compared.documents += digest.documents;
+                compared.bytes += digest.bytes + again.bytes;
+                if digest != again {
+                    compared
+                        .differing
+                        .push(format!("{}: {}", one.namespace(), differing(&digest, &again)));
+                }
+            }
+            (Some(only), None) | (None, Some(only)) => {
+                compared.differing.push(format!("only one has {}", only.namespace()));
+            }
+            (None, None) => {}
+        }
+    }
+    Ok(compared)
+}
+
+fn differing(one: &Digest, other: &Digest) -> String {
+    match one.documents == other.documents {
+        true => format!("{} documents, some of which differ", one.documents),
+        false => format!("{} documents where the other has {}", one.documents, other.documents),
+    }
+}
+
+/// Damage ends the verification, also if a block is in no pack. What is damaged, and which snapshots need it, is then
+/// found as for any other reader, or by the next check.
+fn damaged(error: HeadError) -> Fault {
+    match error {
+        HeadError::Store(StoreError::NotFound(missing)) => Fault::Blocked(format!("{missing} is missing")),
+        other => other.into(),
+    }
+}
+
+async fn made(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, Fault> {
+    let scratch = scratch::scratch(set, scratch).await;
+    let scratch = scratch.map_err(|error| retryable(error.into()))?;
+    materialize(set, plan, scratch, Extent::Everything)
+        .await
+        .map_err(retryable)
+}

@@ -1,0 +1,155 @@
+//! Decides whether this cluster may write a copy, and takes it over from a cluster that has ended.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headwater_cluster::catalog::CatalogEntry;
+use headwater_cluster::codec::Version;
+use headwater_cluster::history::{DisagreementKind, EPOCH_GAP, StoreName, describe};
+use headwater_cluster::{Level, State};
+use headwater_model::Epoch;
+use headwater_node::context::NodeContext;
+use headwater_node::copies::CopyTarget;
+use headwater_node::history::marking::Marking;
+use headwater_recovery::catalog::format::{Part, StoredCatalog};
+use headwater_store::fence::Fence;
+use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
+use headwater_store::objects::{self, Objects, StoreError};
+use headwater_store::{ownership, release};
+
+use super::catalog::{newest, rejected, unless_full};
+
+/// Daemons whose first store was recovered end within five seconds, and their last requests within as many more.
+const FENCED_WITHIN: Duration = Duration::from_secs(10);
+
+/// What the claim and the catalog of a store allow.
+#[derive(Debug, PartialEq, Eq)]
+enum Claim {
+    /// It is this cluster's copy.
+    Own,
+    /// It is new, or only its claim was deleted.
+    Missing,
+    /// It is the copy of the cluster from which this one was recovered.
+    OfPredecessor,
+    /// It is the copy of another cluster with the same deployments, such as one that was recovered from this one.
+    OfRelative,
+}
+
+/// Whether a catalog has a deployment of this cluster.
+fn is_related(state: &State, stored: &StoredCatalog) -> bool {
+    let known = |directory| state.deployments.get(state.deployment_in(directory)?);
+    let has_key = |(directory, part): (_, &Part)| {
+        known(directory)
+            .and_then(|known| known.key.as_ref())
+            .is_some_and(|own| own.key == part.key.key)
+    };
+    let has_deployment = stored.plain.pieces.iter().any(|piece| match piece {
+        CatalogEntry::Deployment { name, deployment } => {
+            known(name).is_some_and(|own| own.created_ms == deployment.created_ms)
+        }
+        _ => false,
+    });
+    has_deployment || stored.sealed.iter().any(has_key)
+}
+
+/// Rejects a store in which backups would come to harm, or their loss would go unnoticed.
+async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Result<Claim, StoreError> {
+    release::check(objects, Level::OWN.0, &Version::OWN.to_string()).await?;
+    let (own, stored) = (ownership::copy_of(&state.cluster), newest(objects).await?);
+    let foreign = || rejected("the store is not a copy of this cluster: give the copy an empty store");
+    match (ownership::owner(objects).await?, stored) {
+        (None, None) if had_backups => Err(rejected(
+            "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
+        )),
+        (_, None) if !objects.list_part("rs/", objects::Part::WithoutSlices).await?.is_empty() => Err(rejected(
+            "the store has backups but no readable catalog: give the copy an empty store",
+        )),
+        (None, None) => Ok(Claim::Missing),
+        (Some(claim), _) if claim == own => Ok(Claim::Own),
+        // Only a copy has a fence of its own, so this is not a first store that has lost its claim.
+        (None, Some(stored)) if stored.plain.cluster == state.cluster => match Fence::highest(objects, "").await? {
+            Epoch(0) => Err(foreign()),
+            _ => Ok(Claim::Missing),
+        },
+        (Some(claim), Some(stored)) if is_related(state, &stored) => match ownership::is_copy(&claim) {
+            true if state.recoveries > stored.plain.recoveries => Ok(Claim::OfPredecessor),
+            true => Ok(Claim::OfRelative),
+            false if stored.plain.recoveries > state.recoveries => Err(rejected(&format!(
+                "cluster {claim} was recovered from this copy, and has all its backups there. Leave that store as it is: \
+                 stop this cluster if the other one replaces it, or give this one another copy"
+            ))),
+            false => Err(foreign()),
+        },
+        _ => Err(foreign()),
+    }
+}
+
+/// Whether another cluster writes to a copy. A leader of release 0.3.0 answers no knock, so its transfers are watched.
+pub async fn has_writer(ctx: &NodeContext, target: &CopyTarget) -> Result<bool, StoreError> {
+    let objects = target.objects(&ctx.host).await?;
+    if !markers::list(objects.as_ref()).await?.is_empty() {
+        return markers::has_writer(objects.as_ref(), ctx.host.entropy.number(), KNOCK_ANSWERED_WITHIN).await;
+    }
+    let keys = async || {
+        Ok::<_, StoreError>(BTreeSet::from_iter(
+            objects
+                .list_part("", objects::Part::Live)
+                .await?
+                .into_iter()
+                .map(|object| object.key),
+        ))
+    };
+    let before = keys().await?;
+    tokio::time::sleep(target.interval + KNOCK_ANSWERED_WITHIN).await;
+    Ok(!keys().await?.is_subset(&before))
+}
+
+/// Records a disagreement with a copy, and returns it as the error that ends its writer.
+pub(super) async fn dispute(ctx: &NodeContext, marking: &Marking, kind: DisagreementKind) -> StoreError {
+    let state = ctx.control.state();
+    if state.level >= Level::FOURTH
+        && let Err(error) = marking.dispute(ctx, kind, Epoch::default()).await
+    {
+        return error;
+    }
+    rejected(&describe(&state, marking.store(), kind))
+}
+
+/// Makes the copy this cluster's, with a new marker, or fails with the reason.
+pub(super) async fn claim(ctx: &NodeContext, target: &CopyTarget, had_backups: bool) -> Result<Marking, StoreError> {
+    let (state, objects) = (ctx.control.state(), target.objects(&ctx.host).await?);
+    let (objects, store) = (objects.as_ref(), StoreName::Copy(target.name.clone()));
+    let (own, mut marking) = (ownership::copy_of(&state.cluster), Marking::new(store.clone()));
+    let is_reclaimed = state.history.is_reclaimed(&store);
+    let is_disputed = state.history.disagreement(&store).is_some();
+    let found = inspect(objects, &state, had_backups).await?;
+    match found {
+        _ if is_reclaimed => {}
+        Claim::Missing => ownership::write_owner(objects, &own).await?,
+        // A clone has the same claim, and knows the same markers. It does not know the one with which the original answers.
+        Claim::Own if !is_disputed && state.history.written(&store) > 0 => _ = has_writer(ctx, target).await?,
+        Claim::Own => {}
+        // A cluster that ran once is not taken for dead when it pauses.
+        Claim::OfPredecessor if !is_disputed => {
+            tokio::time::sleep(FENCED_WITHIN).await;
+            if has_writer(ctx, target).await? {
+                return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
+            }
+        }
+        Claim::OfPredecessor | Claim::OfRelative => {
+            return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
+        }
+    }
+    if is_reclaimed || found == Claim::OfPredecessor {
+        ownership::take_over(objects, &own).await?;
+        let epoch = Fence::highest(objects, "").await?.0.saturating_add(EPOCH_GAP);
+        marking.accept(ctx, objects, Epoch(epoch)).await?;
+    }
+    let finding = marking.check(ctx, objects).await?;
+    if let Some(kind) = finding.difference {
+        return Err(dispute(ctx, &marking, kind).await);
+    }
+    marking.settle(ctx).await?;
+    unless_full(marking.write(ctx, objects, &finding).await)?;
+    Ok(marking)
+}

@@ -1,0 +1,184 @@
+//! Second copies. A copy is an ordinary store with its own claim, keys and catalog, so `--store` and a recovery need nothing
+//! else. Snapshots are copied and objects are not: every block and slice is verified on its way, and no deletion is passed on.
+//!
+//! Write order: data key → packs → image → oplog → catalog → record in the control state, which lets the first store go on.
+//!
+//! The leader writes a copy, and not the owners of the replica sets: a copy has one catalog, a checkpoint enters it as a whole,
+//! and it outlives the deployments. The leader only reads the first store, and shares no lock with the backup.
+
+mod blocks;
+mod catalog;
+mod checks;
+mod claim;
+mod contents;
+mod jobs;
+mod oplog;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+pub use claim::has_writer;
+use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
+use headwater_cluster::copies::{self, CopyCommand};
+use headwater_cluster::{Command, Level};
+use headwater_model::limits;
+use headwater_node::context::NodeContext;
+use headwater_node::copies::CopyTarget;
+use headwater_node::history;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_peers::shared_settings::SharedSettings;
+use headwater_store::objects::StoreError;
+use headwater_store::ownership;
+use writer::{Running, Writer};
+
+/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only listens for a knock.
+const PAUSE: Duration = Duration::from_secs(5);
+
+async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
+    for commands in commands.chunks(limits::COPY_OPLOGS_AT_ONCE) {
+        for answer in join_all(
+            commands
+                .iter()
+                .map(|command| ctx.control.submit(Command::Copy(command.clone()))),
+        )
+        .await
+        {
+            answer.map_err(|error| StoreError::unavailable("the control state", error))?;
+        }
+    }
+    Ok(())
+}
+
+/// The record of a failure, which keeps the time of the one before it.
+fn failing(known: Option<&(i64, String)>, why: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
+    let why = headwater_model::redact::text(why?);
+    let short = &why[..why.floor_char_boundary(limits::FINDING_MAX_BYTES)];
+    Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
+}
+
+/// The work of the leader for one copy.
+pub struct CopyWork {
+    ctx: NodeContext,
+    target: Option<CopyTarget>,
+    writer: Option<Writer>,
+    job: MaybeDone<Running>,
+}
+
+impl CopyWork {
+    /// What the leader needs a worker for: each copy, or `None` if it has none although the cluster has.
+    pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
+        match ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
+            true => vec![None],
+            false => ctx.tuning.copies.iter().cloned().map(Some).collect(),
+        }
+    }
+
+    /// Starts without memory.
+    pub fn new(ctx: NodeContext, target: Option<CopyTarget>) -> CopyWork {
+        CopyWork {
+            ctx,
+            target,
+            writer: None,
+            job: MaybeDone::Gone,
+        }
+    }
+
+    /// Makes the records follow the settings. Returns whether the record of this worker's copy is of its store.
+    async fn configure(&self) -> Result<bool, StoreError> {
+        let (ctx, state) = (&self.ctx, self.ctx.control.state());
+        let (own, mut others) = (SharedSettings::of(&ctx.tuning).copies, BTreeMap::new());
+        if copies::unknown_to(&state, &own).next().is_some() {
+            let all = SharedSettings::of_others(ctx).await.into_iter();
+            others.extend(all.map(|(node, settings)| (node, settings.map(|settings| settings.copies))));
+        }
+        for command in copies::configure(&ctx.control.state(), (ctx.node, &own), &others, ctx.now_ms()) {
+            let answer = ctx.control.submit(command).await;
+            answer.map_err(|error| StoreError::unavailable("the control state", error))?;
+        }
+        let lacks = |name: &str| ctx.tuning.copies.iter().all(|copy| copy.name != name);
+        checks::fail(ctx, |name| {
+            lacks(name).then(|| "the leader's settings lack this copy".to_owned())
+        })
+        .await?;
+        let is_own = |name: &String| self.target.as_ref().is_some_and(|target| target.name == *name);
+        Ok(!copies::unknown_to(&ctx.control.state(), &own).any(is_own))
+    }
+
+    /// Runs a round while the job goes on.
+    async fn round(&mut self, target: &CopyTarget) -> Result<(), StoreError> {
+        if !history::agrees(&self.ctx, Duration::MAX).await? {
+            // The copy would follow a control state that lacks holds and snapshots.
+            return Err(catalog::rejected(
+                "it is not written while the control state and the store differ in their history",
+            ));
+        }
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            none => none.insert(Writer::open(&self.ctx, target).await?),
+        };
+        if let Some((set, done)) = Pin::new(&mut self.job).take_output() {
+            writer.finish(&set, done);
+        }
+        if matches!(self.job, MaybeDone::Gone) {
+            self.job = writer.round(true).await?.map_or(MaybeDone::Gone, maybe_done);
+            return Ok(());
+        }
+        match select(pin!(writer.round(false)), &mut self.job).await {
+            Either::Left((outcome, _)) => outcome.map(drop),
+            Either::Right(((), round)) => round.await.map(drop),
+        }
+    }
+
+    /// Runs a round, records whether it has failed, and gives the pause after it to the job.
+    async fn tend(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
+        let error = self.round(target).await.err();
+        // After any other error the job goes on, so that a bad line does not start hours of work again.
+        if matches!(&error, Some(StoreError::Fenced { .. }))
+            || matches!(&error, Some(StoreError::Refused { key, .. }) if key == ownership::KEY)
+        {
+            (self.writer, self.job) = (None, MaybeDone::Gone);
+        }
+        let (copy, why) = (target.name.clone(), error.map(|error| error.to_string()));
+        checks::fail(&self.ctx, |name| why.clone().filter(|_| name == copy)).await?;
+        let known = self
+            .ctx
+            .control
+            .state()
+            .copies
+            .get(&copy)
+            .and_then(|known| known.problem.clone());
+        let problem = failing(known.as_ref(), why.as_deref(), self.ctx.now_ms());
+        if problem != known {
+            record_all(&self.ctx, vec![CopyCommand::SetProblem { copy, problem }]).await?;
+        }
+        let mut pause = match why.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
+            true => Duration::ZERO,
+            false => PAUSE.min(target.interval),
+        };
+        if !matches!(self.job, MaybeDone::Gone) {
+            tokio::time::timeout(std::mem::take(&mut pause), &mut self.job)
+                .await
+                .ok();
+        }
+        Ok(why.map_or(NextStep::After(pause), |why| {
+            NextStep::Retry(pause, format!("copy {}: {why}", target.name))
+        }))
+    }
+}
+
+impl Work for CopyWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let state = self.ctx.control.state();
+        if state.level < Level::THIRD || state.cluster.is_empty() {
+            return Ok(NextStep::After(PAUSE));
+        }
+        let next = match (self.configure().await, self.target.clone()) {
+            (Ok(true), Some(target)) => self.tend(&target).await,
+            (configured, _) => configured.map(|_| NextStep::After(PAUSE)),
+        };
+        // No failure of a copy may end the daemon.
+        Ok(next.unwrap_or_else(|error| NextStep::Retry(PAUSE, error.to_string())))
+    }
+}

@@ -1,0 +1,554 @@
+//! Brings one copy up to date, in rounds: oplog, finished snapshots, expiry, the catalog, and then deletions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use futures::stream::{self, StreamExt};
+use headwater_cluster::copies::{CopyCommand, Reach};
+use headwater_cluster::{Command, Level};
+use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
+use headwater_node::context::NodeContext;
+use headwater_node::copies::CopyTarget;
+use headwater_node::encryption::Location;
+use headwater_node::eraser::Eraser;
+use headwater_store::health::{Monitored, StoreHealth};
+use headwater_store::objects::{StoreError, tidied};
+use headwater_store::sealed::record;
+use tokio::time::Instant;
+
+use super::catalog::CopyCatalog;
+use super::checks::{self, AskedCheck};
+use super::claim::claim;
+use super::contents::{Contents, Group};
+use super::jobs::{DAY_MS, Done, Job, unfenced};
+use super::oplog::{Oplogs, Transfer};
+use super::{failing, record_all};
+
+/// The pause before a failed job is repeated. Each attempt reads the indexes of all packs.
+const JOB_PAUSE: Duration = Duration::from_secs(30);
+
+/// A job that runs, and the replica set for which it does.
+pub type Running = LocalBoxFuture<'static, (ReplicaSetId, Done)>;
+
+/// What the leader remembers of a replica set.
+#[derive(Default)]
+struct Progress {
+    reach: Reach,
+    /// When its oplog is copied next; `None` for at once.
+    due: Option<Instant>,
+    /// Why the last transfer of oplog has failed.
+    oplog_fault: Option<String>,
+    /// When its last job has ended, and why it has failed.
+    last_job: Option<(Instant, Option<String>)>,
+    /// Whether that job was to copy a snapshot, and has failed.
+    copy_failed: bool,
+    /// Whether a snapshot has entered or left since the last groom.
+    has_changed: bool,
+    /// When [`Reach::aged_ms`] was last advanced.
+    aged: Option<Instant>,
+}
+
+impl Progress {
+    /// Applies the retention. Its time follows the clock as far as the source's clock confirms that, and beyond it at twice the
+    /// measured speed, so that it catches up after a pause.
+    fn expire(
+        &mut self,
+        contents: &mut Contents,
+        set: &ReplicaSetId,
+        tips: &BTreeMap<Incarnation, Optime>,
+        now_ms: i64,
+    ) {
+        let (reach, measured) = (
+            &mut self.reach,
+            self.aged
+                .replace(Instant::now())
+                .map(|at| at.elapsed())
+                .unwrap_or_default(),
+        );
+        let confirmed_ms = reach.restorable_to.map_or(0, |to| i64::from(to.seconds()) * 1000);
+        let advanced_ms = reach
+            .aged_ms
+            .map_or(now_ms, |aged_ms| aged_ms + 2 * measured.as_millis() as i64);
+        contents.expire(
+            set,
+            tips,
+            *reach.aged_ms.insert(advanced_ms.max(confirmed_ms).min(now_ms)),
+        );
+        let (snapshots, newest) = (contents.images(set).count() as u64, contents.newest(set));
+        self.has_changed |= (reach.snapshots, &reach.newest) != (snapshots, &newest);
+        (reach.snapshots, reach.newest) = (snapshots, newest);
+    }
+}
+
+/// A copy that is open for writing.
+pub struct Writer {
+    ctx: NodeContext,
+    target: CopyTarget,
+    catalog: CopyCatalog,
+    sets: BTreeMap<ReplicaSetId, Progress>,
+    /// Snapshots whose blocks are copied, and that wait for their oplog.
+    arrived: Vec<Group>,
+    /// The wrapped keys that this leader has stored.
+    keys: BTreeMap<DeploymentName, WrappedKey>,
+    /// What the requests to the copy have shown.
+    health: Arc<StoreHealth>,
+    /// When something is deleted next. Deletions rest after the copy has rejected one.
+    next_deletion: Instant,
+}
+
+/// Takes an epoch that nobody has had. Only the leader gets one.
+async fn take_epoch(ctx: &NodeContext) -> Result<Epoch, StoreError> {
+    loop {
+        let epoch = Epoch(ctx.control.state().last_epoch.0 + 1);
+        let answer = ctx.control.submit(Command::Copy(CopyCommand::TakeEpoch(epoch))).await;
+        if !answer
+            .map_err(|error| StoreError::unavailable("the control state", error))?
+            .is_refused()
+        {
+            return Ok(epoch);
+        }
+    }
+}
+
+impl Writer {
+    /// Claims the copy, and takes it over from former leaders.
+    pub async fn open(ctx: &NodeContext, target: &CopyTarget) -> Result<Writer, StoreError> {
+        let (state, health) = (ctx.control.state(), Arc::<StoreHealth>::default());
+        let objects = Arc::new(Monitored {
+            objects: target.objects(&ctx.host).await?,
+            health: health.clone(),
+        });
+        let known = state
+            .copies
+            .get(&target.name)
+            .map(|copy| copy.sets.clone())
+            .unwrap_or_default();
+        let marking = claim(ctx, target, known.values().any(|reach| reach.snapshots > 0)).await?;
+        let progress = |(set, reach): (&ReplicaSetId, &Reach)| {
+            (
+                set.clone(),
+                Progress {
+                    reach: reach.clone(),
+                    ..Progress::default()
+                },
+            )
+        };
+        Ok(Writer {
+            catalog: CopyCatalog::open(objects, marking, take_epoch(ctx).await?, state.level).await?,
+            ctx: ctx.clone(),
+            target: target.clone(),
+            sets: known.iter().map(progress).collect(),
+            arrived: Vec::new(),
+            keys: BTreeMap::new(),
+            health,
+            next_deletion: Instant::now(),
+        })
+    }
+
+    fn progress(&mut self, set: &ReplicaSetId) -> &mut Progress {
+        self.sets.entry(set.clone()).or_default()
+    }
+
+    fn is_due(&self, set: &ReplicaSetId) -> bool {
+        self.sets
+            .get(set)
+            .and_then(|progress| progress.due)
+            .is_none_or(|due| due <= Instant::now())
+    }
+
+    /// Whether a round is due at once.
+    pub fn has_backlog(&self) -> bool {
+        self.catalog
+            .contents
+            .state
+            .replica_sets
+            .keys()
+            .any(|set| self.is_due(set))
+    }
+
+    /// Does what is due, and returns the next job if `is_free`. It fails if the whole store does; the failure of one
+    /// deployment is recorded, and holds up no other.
+    pub async fn round(&mut self, is_free: bool) -> Result<Option<Running>, StoreError> {
+        let (state, began_ms) = (self.ctx.control.state(), self.ctx.now_ms());
+        let first = Contents::of_first(&state);
+        self.catalog.mark_if_due(&self.ctx).await?;
+        let due = self.follow_due(&first).await?;
+        // A repair is in the catalog before the oplog after it is offered.
+        self.catalog.publish(&self.ctx, &first).await?;
+        let transfers: Vec<_> = due.iter().map(|set| self.transfer(&first, set)).collect();
+        let transfers: Vec<_> = stream::iter(transfers)
+            .buffered(limits::COPY_OPLOGS_AT_ONCE)
+            .collect()
+            .await;
+        let transfers: BTreeMap<_, _> = due.into_iter().zip(transfers).collect();
+        let has_oplog = |set: &ReplicaSetId| matches!(transfers.get(set), Some(Ok((_, transfer))) if *transfer != Transfer::Unfinished);
+        for group in self.arrived.extract_if(.., |group| group.members.keys().all(has_oplog)) {
+            tracing::info!(copy = self.target.name, snapshot = %group.id, "a snapshot is copied");
+            self.catalog.contents.admit(group);
+        }
+        for (set, transfer) in transfers {
+            match transfer {
+                Ok((oplogs, transfer)) => self.settle(&first, &set, &oplogs, transfer, began_ms),
+                Err(error) => self.postpone(&set, &error),
+            }
+        }
+        self.end_removed(&first);
+        self.catalog.publish(&self.ctx, &first).await?;
+        self.report(&first).await?;
+        if self.next_deletion <= Instant::now() {
+            let deleted = self.delete().await;
+            if matches!(deleted, Err(StoreError::Immutable { .. })) {
+                self.next_deletion = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
+            }
+            tidied("what a copy no longer needs", deleted);
+        }
+        match is_free {
+            true => self.next_job(&first).await,
+            false => Ok(None),
+        }
+    }
+
+    /// Updates the records of the deployments that are due, and returns their replica sets. Those of a deployment are due
+    /// together, so that they reach the same point in time.
+    async fn follow_due(&mut self, first: &Contents) -> Result<Vec<ReplicaSetId>, StoreError> {
+        let all: BTreeSet<_> = first
+            .state
+            .deployments
+            .keys()
+            .chain(self.catalog.directories())
+            .cloned()
+            .collect();
+        let (mut due, mut is_checked) = (Vec::new(), false);
+        for directory in &all {
+            let known = self.sets.range(ReplicaSetId::all_of(directory)).map(|(set, _)| set);
+            let copied = self.catalog.contents.state.sets_of(directory);
+            let sets: BTreeSet<_> = first
+                .state
+                .sets_of(directory)
+                .chain(copied)
+                .chain(known)
+                .cloned()
+                .collect();
+            if sets.is_empty() {
+                // Without its master key, a removed deployment stays as it is.
+                self.catalog.unseal(&self.ctx, directory, None).await.ok();
+            }
+            if !sets.iter().any(|set| self.is_due(set)) {
+                continue;
+            }
+            if !std::mem::replace(&mut is_checked, true) {
+                self.catalog.check(&self.ctx).await?;
+            }
+            match self.follow(first, directory).await {
+                Ok(()) => due.extend(sets),
+                Err(error) => sets.iter().for_each(|set| self.postpone(set, &error)),
+            }
+        }
+        Ok(due)
+    }
+
+    /// Updates the record of a deployment, and its wrapped data key in the copy.
+    async fn follow(&mut self, first: &Contents, directory: &DeploymentName) -> Result<(), StoreError> {
+        let (ctx, theirs) = (&self.ctx, first.state.deployments.get(directory));
+        self.catalog
+            .unseal(ctx, directory, theirs.and_then(|theirs| theirs.key.as_ref()))
+            .await?;
+        let contents = &mut self.catalog.contents;
+        if contents.has_another(first, directory) {
+            let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
+            return Err(StoreError::refused(directory.as_str(), detail));
+        }
+        let mut retention = self.target.retention;
+        // An older leader could not read a catalog with this tier.
+        if ctx.control.state().level < headwater_cluster::Level::FOURTH {
+            retention.yearly_snapshot_retention_years = 0;
+        }
+        contents.follow(first, directory, retention, ctx.now_ms());
+        let Some(key) = contents
+            .state
+            .deployments
+            .get_mut(directory)
+            .and_then(|own| own.key.as_mut())
+        else {
+            return Ok(());
+        };
+        // `key rotate` does not know a deployment that only the copy has.
+        if theirs.is_none()
+            && let Some(rewrapped) = ctx
+                .tuning
+                .keyring
+                .rewrap(directory, key, ctx.host.entropy.as_ref())
+                .await?
+        {
+            *key = rewrapped;
+        }
+        if self.keys.get(directory) != Some(key) {
+            record::replace(self.catalog.objects.as_ref(), directory, key).await?;
+            self.keys.insert(directory.clone(), key.clone());
+        }
+        Ok(())
+    }
+
+    async fn transfer(&self, first: &Contents, set: &ReplicaSetId) -> Result<(Oplogs, Transfer), StoreError> {
+        let (ctx, contents) = (&self.ctx, &self.catalog.contents);
+        let wanted = contents.wanted(first, set);
+        let coming = wanted
+            .iter()
+            .chain(&self.arrived)
+            .filter_map(|group| group.members.get(set)?.image.as_ref());
+        let images: Vec<_> = contents.images(set).chain(coming).cloned().collect();
+        let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
+        let copy = unfenced(ctx, &self.catalog.objects, &contents.state, set).await?;
+        let oplogs = Oplogs::open(&copy, &contents.state, newest).await?;
+        let source = unfenced(ctx, &ctx.objects, &contents.state, set).await?;
+        let transfer = match first.state.replica_sets.contains_key(set) {
+            true => oplogs.transfer(&source, &images, ctx.tuning.merge).await?,
+            false => Transfer::Complete,
+        };
+        Ok((oplogs, transfer))
+    }
+
+    /// Records why a replica set got no transfer, and when to try again.
+    fn postpone(&mut self, set: &ReplicaSetId, error: &StoreError) {
+        let progress = self.sets.entry(set.clone()).or_default();
+        progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
+        progress.oplog_fault = Some(error.to_string());
+        // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
+        if matches!(error, StoreError::Full(_)) {
+            progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), self.ctx.now_ms());
+            progress.copy_failed = true;
+            self.arrived.retain(|group| !group.members.contains_key(set));
+        }
+    }
+
+    /// Applies the retention to a replica set after a transfer that began at `began_ms`, and works out how far it reaches.
+    fn settle(&mut self, first: &Contents, set: &ReplicaSetId, oplogs: &Oplogs, transfer: Transfer, began_ms: i64) {
+        let (contents, progress) = (&mut self.catalog.contents, self.sets.entry(set.clone()).or_default());
+        progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
+        progress.oplog_fault = match &transfer {
+            Transfer::Interrupted(why) => Some(why.clone()),
+            _ => None,
+        };
+        let mut tips = oplogs.tips();
+        progress.expire(contents, set, &oplogs.ends(), self.ctx.now_ms());
+        let reach = &mut progress.reach;
+        reach.master_key = self.keys.get(set.deployment()).map(|key| key.master.clone());
+        let incarnation = reach.newest.as_ref().map(|(incarnation, ..)| *incarnation);
+        let oplog = incarnation.and_then(|incarnation| oplogs.open.get(&incarnation));
+        let (range, gaps) = oplog.map(|oplog| (oplog.range(), oplog.gaps())).unwrap_or_default();
+        reach.restorable_to = contents.restorable_to(set, range, &gaps);
+        reach.oplog = tips.pop_last();
+        if self.ctx.control.state().level >= Level::FOURTH {
+            reach.restorable_from = contents.images(set).map(|image| image.at.ts).min();
+            reach.rejection = self.health.rejection();
+            reach.lacking = contents.lacking(first, set, began_ms);
+        }
+        // With an oplog that ends earlier than the next snapshot, or is of an earlier incarnation, that snapshot is missed.
+        let reached = incarnation.zip(reach.restorable_to);
+        if transfer == Transfer::Complete
+            && reached.is_some()
+            && reached >= first.newest(set).map(|(of, at, _)| (of, at.ts))
+        {
+            reach.current_ms = Some(began_ms);
+        }
+    }
+
+    fn end_removed(&mut self, first: &Contents) {
+        let contents = &mut self.catalog.contents;
+        for directory in contents.state.deployments.clone().keys() {
+            let times = contents.state.sets_of(directory).map(|set| {
+                let reach = &self.sets.get(set)?.reach;
+                Some((reach.restorable_to.unwrap_or(Ts::ZERO), reach.aged_ms?))
+            });
+            if let Some((end, aged_ms)) = times.collect::<Option<Vec<_>>>().into_iter().flatten().max() {
+                contents.end_if_over(first, directory, end, aged_ms);
+            }
+        }
+        self.arrived.retain(|group| {
+            group
+                .members
+                .keys()
+                .all(|set| contents.state.replica_sets.contains_key(set))
+        });
+    }
+
+    /// Tells the cluster what the published catalog offers.
+    async fn report(&mut self, first: &Contents) -> Result<(), StoreError> {
+        let directories: BTreeSet<_> = self
+            .catalog
+            .directories()
+            .chain(first.state.deployments.keys())
+            .collect();
+        self.sets.retain(|set, _| directories.contains(set.deployment()));
+        let (state, copy) = (self.ctx.control.state(), &self.target.name);
+        let known = state
+            .copies
+            .get(copy)
+            .map(|known| known.sets.clone())
+            .unwrap_or_default();
+        let mut changed: Vec<_> = known
+            .keys()
+            .filter(|set| !self.sets.contains_key(set))
+            .map(|set| (set, None))
+            .collect();
+        for (set, progress) in &mut self.sets {
+            let fault = progress
+                .oplog_fault
+                .as_deref()
+                .or_else(|| progress.last_job.as_ref()?.1.as_deref());
+            progress.reach.problem = failing(progress.reach.problem.as_ref(), fault, self.ctx.now_ms());
+            if known.get(set) != Some(&progress.reach) {
+                changed.push((set, Some(Box::new(progress.reach.clone()))));
+            }
+        }
+        let commands = changed.into_iter().map(|(set, reach)| CopyCommand::SetReach {
+            copy: copy.clone(),
+            set: set.clone(),
+            reach,
+        });
+        record_all(&self.ctx, commands.collect()).await
+    }
+
+    /// Deletes some of the packs and deployments that the published catalog has given up.
+    async fn delete(&mut self) -> Result<(), StoreError> {
+        let (objects, state) = (self.catalog.objects.as_ref(), &mut self.catalog.contents.state);
+        let (grooms, mut outcome) = (state.grooms.clone(), Ok(()));
+        let condemned = grooms
+            .iter()
+            .flat_map(|(set, grooming)| grooming.condemned.iter().map(move |pack| (set, pack)));
+        for (set, pack) in condemned.take(limits::COPY_DELETIONS_PER_TURN) {
+            match objects.delete(pack).await {
+                Err(error @ StoreError::Immutable { .. }) => {
+                    outcome = Err(error);
+                    continue;
+                }
+                deleted => deleted?,
+            }
+            state.grooms.get_or_default(set).condemned.remove(pack);
+            tracing::trace!(target: "mark", "copy: a pack was groomed");
+        }
+        if let Some(erasing) = state.deletions.erasing.first_entry()
+            && Eraser::new(erasing.key().clone(), erasing.get().clone())
+                .step(objects)
+                .await?
+        {
+            erasing.remove();
+            tracing::trace!(target: "mark", "copy: a deployment was erased");
+        }
+        outcome
+    }
+
+    /// The next check of each replica set, by its id in the copy. One for which the copy has nothing fails.
+    async fn asked_checks(&self) -> Result<BTreeMap<ReplicaSetId, AskedCheck>, StoreError> {
+        let (state, mut next) = (self.ctx.control.state(), BTreeMap::new());
+        for check in checks::asked(&state).filter(|check| check.copy == self.target.name) {
+            let id = Location::of(&state, &check.set)?.id;
+            match self.sets.get(&id) {
+                Some(progress) if progress.reach.snapshots == 0 => {
+                    check.end(&self.ctx, Err("the copy has no snapshot of it yet")).await?;
+                }
+                Some(Progress {
+                    oplog_fault: Some(why), ..
+                }) if !self.catalog.contents.state.replica_sets.contains_key(&id) => {
+                    check.end(&self.ctx, Err(why)).await?;
+                }
+                _ => _ = next.entry(id).or_insert(check),
+            }
+        }
+        Ok(next)
+    }
+
+    /// The job of the replica set that has waited longest. A set is groomed only when it has no snapshot to copy, or has failed
+    /// to: the blocks of an unfinished one count as dead, and a full store needs the groom.
+    async fn next_job(&self, first: &Contents) -> Result<Option<Running>, StoreError> {
+        let (contents, now_ms) = (&self.catalog.contents, self.ctx.now_ms());
+        let is_known = |set: &ReplicaSetId| contents.state.replica_sets.contains_key(set);
+        let mut checks = self.asked_checks().await?;
+        let mut waiting: Vec<_> = self.sets.iter().filter(|(set, _)| is_known(set)).collect();
+        waiting.sort_by_key(|(_, progress)| &progress.last_job);
+        for (set, progress) in waiting {
+            let failed = progress.last_job.as_ref().filter(|(_, fault)| fault.is_some());
+            let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
+            if failed.is_some_and(|(at, _)| at.elapsed() < JOB_PAUSE)
+                || arrived.any(|other| other.deployment() == set.deployment())
+                || contents.has_another(first, set.deployment())
+            {
+                continue;
+            }
+            let mut wanted = contents
+                .wanted(first, set)
+                .into_iter()
+                .take_while(|group| group.members.keys().all(is_known));
+            let last_ms = progress.reach.maintained_ms;
+            let rest_ms = if progress.has_changed {
+                self.ctx.tuning.groom.rest_ms
+            } else {
+                DAY_MS
+            };
+            let is_groomed =
+                progress.reach.snapshots == 0 || last_ms.is_some_and(|last_ms| (now_ms - last_ms).abs() < rest_ms);
+            let next = wanted.next().filter(|group| {
+                (is_groomed && !checks.contains_key(set) || !progress.copy_failed)
+                    && !contents.would_overtake(first, group)
+            });
+            let check = checks.remove(set);
+            if next.is_none() && is_groomed && check.is_none() {
+                continue;
+            }
+            let job = Job {
+                ctx: self.ctx.clone(),
+                objects: self.catalog.objects.clone(),
+                published: contents.clone(),
+                epoch: take_epoch(&self.ctx).await?,
+            };
+            let work = match next {
+                Some(group) => job.copy(group, wanted.collect()).map(Done::Copied).boxed_local(),
+                None => job
+                    .maintain(set.clone(), progress.reach.clone(), check)
+                    .map(Done::Maintained)
+                    .boxed_local(),
+            };
+            let set = set.clone();
+            return Ok(Some(work.map(|done| (set, done)).boxed_local()));
+        }
+        Ok(None)
+    }
+
+    /// Takes the result of a job. The next round publishes it.
+    pub fn finish(&mut self, set: &ReplicaSetId, done: Done) {
+        let now_ms = self.ctx.now_ms();
+        let progress = self.progress(set);
+        progress.copy_failed = matches!(done, Done::Copied(Err(_)));
+        progress.last_job = Some((Instant::now(), None));
+        match done {
+            Done::Copied(Err(why)) | Done::Maintained(Err(why)) => {
+                progress.last_job = Some((Instant::now(), Some(why)))
+            }
+            Done::Copied(Ok(group)) => {
+                for member in group.members.keys() {
+                    let progress = self.progress(member);
+                    (progress.due, progress.last_job, progress.copy_failed) =
+                        (None, Some((Instant::now(), None)), false);
+                }
+                self.arrived.push(group);
+            }
+            Done::Maintained(Ok(done)) => {
+                (
+                    progress.reach.maintained_ms,
+                    progress.reach.damage,
+                    progress.has_changed,
+                ) = (Some(now_ms), done.damage.into_iter().next_back(), false);
+                self.catalog
+                    .contents
+                    .state
+                    .grooms
+                    .get_or_default(set)
+                    .condemned
+                    .extend(done.condemned);
+            }
+        }
+    }
+}

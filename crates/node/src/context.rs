@@ -1,0 +1,105 @@
+//! The parts of a node that everything on it needs.
+
+use std::sync::Arc;
+
+use headwater_cluster::{Control, NodeId};
+use headwater_host::Host;
+use headwater_model::{DeploymentName, ReplicaSetId, limits};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_store::health::{Monitored, StoreHealth};
+use headwater_store::objects::Objects;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::eras::Eras;
+use crate::error::not_found;
+use crate::metrics::TimedObjects;
+use crate::readers::Readers;
+use crate::scratch_space::ScratchSpace;
+use crate::settings::Tuning;
+
+/// The parts of a node that every replica set needs.
+#[derive(Clone)]
+pub struct NodeContext {
+    /// Clock, entropy, tasks, blocking work.
+    pub host: Host,
+    /// The control state.
+    pub control: Control,
+    /// The backing store. The objects of a deployment must be reached through [`crate::encryption`], since they may be encrypted.
+    pub objects: Arc<dyn Objects>,
+    /// Whether the store answers and has space, judging by this node's requests.
+    pub store_health: Arc<StoreHealth>,
+    /// The number of this node.
+    pub node: NodeId,
+    /// Settings.
+    pub tuning: Tuning,
+    /// Which shards the clusters had when.
+    pub eras: Eras,
+    /// The repositories of other owners that were read lately.
+    pub readers: Readers,
+    /// The temporary files that each deployment has.
+    pub scratch_space: ScratchSpace,
+    /// When the last check began that found the control state and the store to share one history.
+    pub history_checked: Arc<Mutex<Option<Instant>>>,
+}
+
+impl NodeContext {
+    /// The context of a node that has just started. Its requests to the store are measured.
+    pub fn new(host: Host, control: Control, inner: Arc<dyn Objects>, tuning: Tuning) -> NodeContext {
+        let (metrics, health) = (tuning.metrics.clone(), Arc::<StoreHealth>::default());
+        let objects = Arc::new(TimedObjects { inner, metrics });
+        NodeContext {
+            host,
+            node: control.node(),
+            control,
+            store_health: health.clone(),
+            objects: Arc::new(Monitored { objects, health }),
+            tuning,
+            eras: Eras::default(),
+            readers: Readers::default(),
+            scratch_space: ScratchSpace::default(),
+            history_checked: Arc::default(),
+        }
+    }
+
+    /// The wall clock, in milliseconds since 1970.
+    pub fn now_ms(&self) -> i64 {
+        self.host.clock.now_ms()
+    }
+
+    /// How many of its usual intervals periodic work may wait if no backup depends on it. More than one only in large clusters.
+    pub fn upkeep_intervals(&self) -> u32 {
+        let sets = self.control.state().replica_sets.len();
+        (sets / limits::SETS_PER_UPKEEP_INTERVAL).clamp(1, limits::UPKEEP_INTERVALS_MAX) as u32
+    }
+
+    /// Fails if there is no such deployment.
+    pub fn known(&self, name: &DeploymentName) -> Result<(), Refusal> {
+        match self.control.state().deployments.contains_key(name) {
+            true => Ok(()),
+            false => Err(not_found("deployment", name)),
+        }
+    }
+
+    /// The replica sets of a deployment.
+    pub fn sets_of(&self, name: &DeploymentName) -> Vec<ReplicaSetId> {
+        self.control.state().sets_of(name).cloned().collect()
+    }
+
+    /// The replica set of a deployment that has exactly one.
+    pub fn only_set(&self, name: &DeploymentName) -> Result<ReplicaSetId, Refusal> {
+        self.known(name)?;
+        let message = match &self.sets_of(name)[..] {
+            [only] => return Ok(only.clone()),
+            [] => format!("no agent has reached deployment {name} yet: see `headwater status`"),
+            sets => {
+                let names: Vec<String> = sets.iter().map(ToString::to_string).collect();
+                format!(
+                    "{name} is a sharded cluster; name one of its members: {}",
+                    names.join(", ")
+                )
+            }
+        };
+        Err(Refusal::new(RefusalKind::Conflict, message))
+    }
+}

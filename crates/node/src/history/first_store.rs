@@ -1,0 +1,111 @@
+//! The leader's check of the first store: it writes the markers, and records and ends disagreements.
+
+use headwater_cluster::history::{DisagreementKind, EPOCH_GAP, StoreName};
+use headwater_cluster::integrity::CheckKind;
+use headwater_cluster::{Level, State};
+use headwater_model::Epoch;
+use headwater_store::fence::Fence;
+use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
+use headwater_store::objects::StoreError;
+use headwater_store::repository::prefix;
+use headwater_store::{catalog, ownership};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::marking::Marking;
+use super::{RECENT, agrees, is_disputed};
+use crate::context::NodeContext;
+use crate::encryption::Location;
+use crate::submit::ask_checks;
+
+/// What the leader remembers of the first store's history.
+pub struct FirstStoreHistory {
+    marking: Marking,
+    /// When a recorded disagreement was last examined.
+    examined: Option<Instant>,
+}
+
+impl Default for FirstStoreHistory {
+    fn default() -> Self {
+        FirstStoreHistory {
+            marking: Marking::new(StoreName::First),
+            examined: None,
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct CatalogEpoch {
+    last_epoch: Epoch,
+}
+
+/// An epoch above all that another history can have used in the store.
+async fn above_foreign_epochs(ctx: &NodeContext, state: &State) -> Result<Epoch, StoreError> {
+    let (objects, mut highest) = (ctx.objects.as_ref(), state.last_epoch);
+    if let Some(newest) = catalog::list(objects).await?.first() {
+        match catalog::read::<CatalogEpoch>(objects, *newest).await {
+            Err(StoreError::Damaged { .. }) => {}
+            read => highest = highest.max(read?.last_epoch),
+        }
+    }
+    for set in state.replica_sets.keys() {
+        highest = highest.max(Fence::highest(objects, &prefix(&Location::of(state, set)?.id)).await?);
+    }
+    Ok(Epoch(highest.0.saturating_add(EPOCH_GAP)))
+}
+
+impl FirstStoreHistory {
+    /// Does what is due. With `precedes_catalog` a marker is due, so that no catalog is newer than the last marker. Returns
+    /// whether that catalog may be written.
+    pub async fn tend(&mut self, ctx: &NodeContext, precedes_catalog: bool) -> Result<bool, StoreError> {
+        let (state, objects) = (ctx.control.state(), ctx.objects.as_ref());
+        if state.level < Level::FOURTH {
+            return Ok(precedes_catalog && agrees(ctx, RECENT).await?);
+        }
+        let is_reclaimed = state.history.is_reclaimed(&StoreName::First);
+        let is_due = match is_disputed(&state) {
+            true => is_reclaimed || self.examined.is_none_or(|at| at.elapsed() >= RECENT),
+            false => precedes_catalog || self.marking.is_due(objects).await?,
+        };
+        // The store guard handles a store without this cluster's claim. Nothing is written where no volume is mounted.
+        if !is_due || ownership::owner(objects).await?.as_ref() != Some(&state.cluster) {
+            return Ok(false);
+        }
+        self.examined = Some(Instant::now());
+        if is_reclaimed {
+            self.marking.accept(ctx, objects, Epoch::default()).await?;
+        }
+        let finding = self.marking.check(ctx, objects).await?;
+        let known = state.history.disagreement(&StoreName::First).map(|known| known.kind);
+        match (finding.difference, known) {
+            // The log has grown since, which hides the proof in a store without markers.
+            (None, Some(DisagreementKind::StoreAhead)) if finding.markers.is_empty() => return Ok(false),
+            (None, _) => {}
+            (Some(DisagreementKind::StoreAhead), Some(DisagreementKind::OtherWriter)) => return Ok(false),
+            (Some(kind), _) if Some(kind) == known => return Ok(false),
+            (Some(kind), _) => return self.dispute(ctx, kind).await.map(|()| false),
+        }
+        self.marking.settle(ctx).await?;
+        if known.is_some() {
+            // The control state may name backups that this store never had.
+            ask_checks(ctx, CheckKind::Structure).await;
+            // Owners that were running have continued the oplog after slices that are gone. Only reading it shows that.
+            ask_checks(ctx, CheckKind::Data).await;
+        }
+        self.marking.write(ctx, objects, &finding).await.map(|()| true)
+    }
+
+    async fn dispute(&self, ctx: &NodeContext, kind: DisagreementKind) -> Result<(), StoreError> {
+        *ctx.history_checked.lock() = None;
+        let (objects, token) = (ctx.objects.as_ref(), ctx.host.entropy.number());
+        if kind == DisagreementKind::StoreAhead && markers::has_writer(objects, token, KNOCK_ANSWERED_WITHIN).await? {
+            // Higher epochs would lock that cluster out.
+            return self
+                .marking
+                .dispute(ctx, DisagreementKind::OtherWriter, Epoch::default())
+                .await;
+        }
+        let epoch = above_foreign_epochs(ctx, &ctx.control.state()).await?;
+        self.marking.dispute(ctx, kind, epoch).await
+    }
+}

@@ -1,0 +1,55 @@
+//! What the store means for the state of every backup on this node.
+
+use std::time::Duration;
+
+use headwater_cluster::Level;
+use headwater_cluster::alerts::Condition;
+use headwater_model::BackupState;
+use headwater_store::health::StoreTrouble;
+use tokio::time::Instant;
+
+use crate::context::NodeContext;
+
+/// Why nothing in an emptied store can be restored, and what to do.
+pub const EMPTIED: &str = "the store has lost the objects of this cluster: check that it is mounted, and that no other \
+                           program or lifecycle rule deletes objects there";
+
+/// The conditions that the store causes. `emptied`: since when it has neither this cluster's claim nor its catalogs.
+pub fn conditions(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Condition> {
+    let now_ms = ctx.now_ms();
+    let ago_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
+    let trouble = ctx.store_health.trouble().map(|(span, trouble)| {
+        let (state, reason) = described(trouble, ctx.control.state().level);
+        Condition::problem(state, ago_ms(span), reason)
+    });
+    let emptied =
+        emptied.map(|since| Condition::problem(BackupState::Damaged, ago_ms(since.elapsed()), EMPTIED.to_owned()));
+    trouble.into_iter().chain(emptied).collect()
+}
+
+fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
+    const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
+    // A daemon of an earlier release cannot read the newer state in the answer of another one.
+    let unreachable = match level >= Level::THIRD {
+        true => BackupState::StoreUnreachable,
+        false => BackupState::Behind,
+    };
+    match trouble {
+        StoreTrouble::Full => (
+            BackupState::StoreFull,
+            format!("the store is full: free or add space, or raise its quota. {GOES_ON}"),
+        ),
+        StoreTrouble::Silent(None) => (
+            unreachable,
+            format!("the store does not answer: check its service or disk, and the network to it. {GOES_ON}"),
+        ),
+        StoreTrouble::Silent(Some(error)) => (unreachable, format!("requests to the store fail ({error}). {GOES_ON}")),
+        StoreTrouble::NotDurable(error) => (
+            unreachable,
+            format!(
+                "an fsync of the store failed ({error}): check its disk. This daemon stops acknowledging writes and \
+                 exits with code 74"
+            ),
+        ),
+    }
+}

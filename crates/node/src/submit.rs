@@ -1,0 +1,83 @@
+//! Submits commands to the control state, and turns refusals into those of the API.
+
+use headwater_cluster::integrity::CheckKind;
+use headwater_cluster::trash::{Requester, TrashCommand};
+use headwater_cluster::{Command, Control, ControlError, Level, Response, State};
+use headwater_model::{KeyName, ReplicaSetId};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+
+use crate::context::NodeContext;
+
+/// Sends a command to the leader. When this returns, the command is durable and applied on this node.
+pub async fn submit(control: &Control, command: Command) -> Result<Response, Refusal> {
+    let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
+    accepted(response)
+}
+
+/// Submits a user's command that may leave an entry in the trash, which then names the user's key.
+pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Result<Response, Refusal> {
+    if ctx.control.state().level < Level::THIRD {
+        return submit(&ctx.control, command).await;
+    }
+    let by = Requester {
+        key: key.to_string(),
+        at_ms: ctx.now_ms(),
+    };
+    let command = Box::new(command);
+    submit(&ctx.control, Command::Trash(TrashCommand::Requested { by, command })).await
+}
+
+/// Requests a check of a whole replica set.
+pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, asked_ms: i64) -> Result<u64, Refusal> {
+    let command = Command::AskCheck {
+        set: set.clone(),
+        token: ctx.host.entropy.number(),
+        kind,
+        snapshot: None,
+        asked_ms,
+    };
+    match submit(&ctx.control, command).await? {
+        Response::CheckAsked { number } => Ok(number),
+        _ => Err(Refusal::new(RefusalKind::Internal, "the check was not given a number")),
+    }
+}
+
+/// Requests a check of every replica set, after the store may have lost objects.
+pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
+    for (set, _) in ctx.control.state().replica_sets.iter() {
+        if let Err(fault) = ask_check(ctx, set, kind.clone(), ctx.now_ms()).await {
+            tracing::warn!(%set, ?fault, "the backup is not verified; run `headwater verify data`");
+        }
+    }
+}
+
+/// The control state as it would be after a command. The command is not submitted.
+pub fn attempt(control: &Control, command: &Command) -> Result<State, Refusal> {
+    let (state, response) = control.attempt(command).map_err(|e| refusal_of(&e))?;
+    accepted(response).map(|_| state)
+}
+
+fn accepted(response: Response) -> Result<Response, Refusal> {
+    match response {
+        Response::Refused { kind, message } => Err(Refusal::new(kind_of(kind), message)),
+        done => Ok(done),
+    }
+}
+
+fn refusal_of(error: &ControlError) -> Refusal {
+    let kind = match error {
+        ControlError::TooNew(_) => RefusalKind::Conflict,
+        _ => RefusalKind::Unavailable,
+    };
+    Refusal::new(kind, error.to_string())
+}
+
+fn kind_of(kind: headwater_cluster::RefusalKind) -> RefusalKind {
+    use headwater_cluster::RefusalKind as R;
+    match kind {
+        R::NotFound => RefusalKind::NotFound,
+        R::Conflict | R::OutOfOrder | R::NotReady => RefusalKind::Conflict,
+        R::Stale => RefusalKind::Stale,
+        R::Limit => RefusalKind::Invalid,
+    }
+}

@@ -1,0 +1,290 @@
+//! A deployment at one instant, read by name and by key. A sharded cluster shows what its routers would show.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bson::Document;
+use bytes::Bytes;
+use headwater_head::difference::Lookup;
+use headwater_head::{Collection, Count, HeadError, Scan};
+use headwater_model::{CollectionUuid, Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
+use headwater_query::KeyRange;
+use headwater_restore::materialize::PointInTimeData;
+use headwater_restore::routing::Table;
+use headwater_restore::routing::catalog::Catalog;
+use headwater_restore::source::views;
+
+use super::{Lines, unreadable};
+
+/// A deployment at one instant.
+pub struct Dataset {
+    /// The instant.
+    pub at: Ts,
+    /// A warning for each replica set whose backup was repaired later, and so may be wrong at this instant.
+    pub doubts: Vec<String>,
+    /// Other warnings about the instant of a cluster.
+    pub remarks: Vec<String>,
+    pub(super) members: Vec<Arc<PointInTimeData>>,
+    collections: BTreeMap<Namespace, Vec<Part>>,
+    /// In a cluster, the indexes that any part of a collection has.
+    pub(super) indexes: BTreeMap<Namespace, Arc<Vec<Document>>>,
+}
+
+/// What one replica set holds of a collection.
+pub(super) struct Part {
+    /// Empty unless the replica set is a shard.
+    pub shard: String,
+    pub data: Arc<PointInTimeData>,
+    pub uuid: CollectionUuid,
+    /// The chunks, if the collection is sharded.
+    table: Option<Arc<Table>>,
+}
+
+impl Part {
+    pub fn lookup(&self) -> Result<Lookup<'_>, Refusal> {
+        self.data.head().lookup(self.uuid).map_err(unreadable)
+    }
+
+    fn collection(&self) -> Option<&Collection> {
+        self.data.head().collection(self.uuid)
+    }
+
+    fn owns(&self, document: &[u8]) -> Result<bool, Refusal> {
+        let Some(table) = &self.table else { return Ok(true) };
+        Ok(table.owner(document).map_err(Refusal::internal)? == Some(&self.shard))
+    }
+}
+
+impl Dataset {
+    /// One replica set.
+    pub fn of_replica_set(at: Ts, data: PointInTimeData) -> Dataset {
+        let mut dataset = Dataset::empty(at);
+        dataset.add(Arc::new(data), Namespace::is_kept);
+        dataset
+    }
+
+    /// A sharded cluster: the collections of its catalog, and the users and roles of the config servers. The caller rejects
+    /// requests for collections that are incomplete.
+    pub fn of_cluster(at: Ts, catalog: Catalog<PointInTimeData>) -> Dataset {
+        let mut dataset = Dataset::empty(at);
+        dataset.add(catalog.config, |name| name.is_kept() && name.db == "admin");
+        dataset.members.extend(catalog.shards.into_values());
+        for (name, resolved) in catalog.collections {
+            if !name.is_kept() || resolved.parts.is_empty() {
+                continue;
+            }
+            let parts = resolved.parts.into_iter().map(|part| Part {
+                shard: part.shard,
+                data: part.data,
+                uuid: part.collection.uuid,
+                table: resolved.table.clone(),
+            });
+            dataset.collections.insert(name.clone(), parts.collect());
+            dataset.indexes.insert(name, resolved.definition.indexes);
+        }
+        dataset
+    }
+
+    fn empty(at: Ts) -> Dataset {
+        Dataset {
+            at,
+            doubts: Vec::new(),
+            remarks: Vec::new(),
+            members: Vec::new(),
+            collections: BTreeMap::new(),
+            indexes: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, data: Arc<PointInTimeData>, is_shown: impl Fn(&Namespace) -> bool) {
+        for collection in data.head().collections().filter(|found| is_shown(found.namespace())) {
+            let parts = self.collections.entry(collection.namespace().clone()).or_default();
+            parts.push(Part {
+                shard: String::new(),
+                data: data.clone(),
+                uuid: collection.uuid(),
+                table: None,
+            });
+        }
+        self.members.push(data);
+    }
+
+    /// Sends the instant and the warnings about it.
+    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+        out.send(PastLine::At(self.at.into())).await?;
+        for doubt in self.doubts.iter().chain(&self.remarks) {
+            out.remark(doubt.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
+    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, Refusal> {
+        self.require_whole(name)?;
+        let mut sum = Count {
+            is_exact: true,
+            ..Count::default()
+        };
+        for part in self.parts(name) {
+            let count = part.data.head().count(part.uuid).await.map_err(unreadable)?;
+            sum.documents += count.documents;
+            sum.bytes += count.bytes;
+            sum.is_exact &= count.is_exact && part.table.is_none();
+        }
+        Ok(sum)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &Namespace> {
+        self.collections.keys()
+    }
+
+    pub(super) fn names_by_uuid(&self) -> BTreeMap<CollectionUuid, &Namespace> {
+        self.collections
+            .iter()
+            .filter_map(|(name, parts)| Some((parts.first()?.uuid, name)))
+            .collect()
+    }
+
+    pub(super) fn parts(&self, name: &Namespace) -> &[Part] {
+        self.collections.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The UUID, options and indexes of a collection.
+    pub(super) fn definition(&self, name: &Namespace) -> Option<&Collection> {
+        self.parts(name).first()?.collection()
+    }
+
+    /// The chunks of a collection, if it is sharded.
+    pub(super) fn chunks(&self, name: &Namespace) -> Option<&Arc<Table>> {
+        self.parts(name).first()?.table.as_ref()
+    }
+
+    /// Fails if the backup lacks the documents of a collection, on any shard.
+    pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), Refusal> {
+        let mut parts = self.parts(name).iter().filter_map(Part::collection);
+        if parts.any(Collection::is_partial) {
+            return Err(unreadable(HeadError::Partial(name.clone())));
+        }
+        Ok(())
+    }
+
+    /// Whether a collection is capped.
+    pub fn is_capped(&self, name: &Namespace) -> bool {
+        self.definition(name).is_some_and(Collection::is_capped)
+    }
+
+    /// Like [`Dataset::definition`], with a refusal that says what else has the name.
+    pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, Refusal> {
+        self.require_whole(name)?;
+        if let Some(collection) = self.definition(name) {
+            return Ok(collection);
+        }
+        for member in &self.members {
+            let found = views(&**member).await.map_err(Refusal::internal)?;
+            if let Some((_, lost)) = found.lost.iter().find(|(db, _)| *db == name.db) {
+                return Err(Refusal::new(RefusalKind::NotRestorable, lost.to_string()));
+            }
+            if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
+                return Err(Refusal::invalid(format!(
+                    "{name} is a view or a time series; its data are in {}.{}, and `headwater open` computes views",
+                    name.db, view.view_on
+                )));
+            }
+        }
+        let message = format!(
+            "there is no collection {name} at {}; `headwater changes --op create,drop,rename` shows when it existed",
+            self.at
+        );
+        Err(Refusal::new(RefusalKind::NotFound, message))
+    }
+
+    /// Reads documents of a collection by key. A collection that does not exist has none.
+    pub fn by_key(&self, name: &Namespace) -> Result<ByKey<'_>, Refusal> {
+        let parts = self.parts(name).iter().map(|part| Ok((part, part.lookup()?)));
+        parts.collect::<Result<_, _>>().map(ByKey)
+    }
+
+    /// Like [`Dataset::by_key`]; without a name there are no documents.
+    pub(super) fn by_key_of(&self, name: Option<&Namespace>) -> Result<ByKey<'_>, Refusal> {
+        name.map_or(Ok(ByKey(Vec::new())), |name| self.by_key(name))
+    }
+
+    /// Reads the documents of a collection within a range of keys, from its begin or after a place.
+    pub(super) fn in_order(
+        &self,
+        name: &Namespace,
+        mut range: KeyRange,
+        after: Option<Place>,
+    ) -> Result<InOrder<'_>, Refusal> {
+        range.from = range.from.max(after.as_ref().map(|(key, _)| key.clone()));
+        let is_done = range.to.is_some() && range.to < range.from;
+        let mut scans = Vec::new();
+        for part in self.parts(name).iter().filter(|_| !is_done) {
+            let scan = part.data.head().scan(part.uuid, range.from.clone());
+            scans.push((part, scan.map_err(unreadable)?));
+        }
+        Ok(InOrder {
+            behind: (0..scans.len()).collect(),
+            scans,
+            next: BTreeMap::new(),
+            after,
+            last: range.to,
+        })
+    }
+}
+
+/// Reads documents by ascending keys.
+pub struct ByKey<'a>(Vec<(&'a Part, Lookup<'a>)>);
+
+impl ByKey<'_> {
+    /// The documents with this key. There can be several, because `_id` is unique only within a shard.
+    pub async fn get(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, Refusal> {
+        let mut found = Vec::new();
+        for (part, lookup) in &mut self.0 {
+            if let Some(document) = lookup.get(key).await.map_err(unreadable)?
+                && part.owns(&document)?
+            {
+                found.push(document);
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The place of a document in a scan: its key, and the number of its shard, since several can have the key.
+pub(super) type Place = (DocumentKey, usize);
+
+/// Merges the scans of all shards in the order of keys.
+pub(super) struct InOrder<'a> {
+    scans: Vec<(&'a Part, Scan)>,
+    /// The next document of each scan.
+    next: BTreeMap<Place, Bytes>,
+    after: Option<Place>,
+    /// The scans whose next document is not read yet.
+    behind: Vec<usize>,
+    last: Option<DocumentKey>,
+}
+
+impl InOrder<'_> {
+    pub async fn next(&mut self) -> Result<Option<(Place, Bytes)>, Refusal> {
+        // A block has many documents, and a filter can take long for each.
+        tokio::task::coop::consume_budget().await;
+        while let Some(number) = self.behind.pop() {
+            let (part, scan) = &mut self.scans[number];
+            while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
+                let place = (key, number);
+                if self.after.as_ref() < Some(&place) && part.owns(&document)? {
+                    self.next.insert(place, document);
+                    break;
+                }
+            }
+        }
+        Ok(self
+            .next
+            .pop_first()
+            .inspect(|((_, number), _)| self.behind.push(*number)))
+    }
+}

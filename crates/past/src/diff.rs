@@ -1,0 +1,260 @@
+//! Compares two instants of a deployment. Collections are paired by name, documents by `_id`.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_head::Collection;
+use headwater_head::difference::Candidates;
+use headwater_model::{CollectionUuid, Namespace};
+use headwater_oplog::collection::Canonical;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
+use headwater_restore::naming::Namespaces;
+
+use super::dataset::{ByKey, Dataset, Part};
+use super::{Lines, json, unreadable};
+
+/// A document that differs; at least one instant has it.
+pub(super) struct Difference {
+    pub key: DocumentKey,
+    pub before: Option<Bytes>,
+    pub after: Option<Bytes>,
+}
+
+impl Difference {
+    /// Pairs the documents that have one key. Each side can have several, because `_id` is unique only within a shard.
+    pub fn between(key: &DocumentKey, mut before: Vec<Bytes>, mut after: Vec<Bytes>) -> Vec<Difference> {
+        before.retain(|old| after.extract_if(.., |new| new == old).count() == 0);
+        let pairs = 0..before.len().max(after.len());
+        pairs
+            .map(|_| Difference {
+                key: key.clone(),
+                before: before.pop(),
+                after: after.pop(),
+            })
+            .collect()
+    }
+
+    /// The operation that leads from the first instant to the second.
+    pub fn operation(&self) -> Operation {
+        match (&self.before, &self.after) {
+            (None, _) => Operation::Insert,
+            (_, None) => Operation::Delete,
+            _ => Operation::Update,
+        }
+    }
+}
+
+/// The differences of one collection, in the order of keys. A document that only moved to another shard is none.
+pub(super) struct Differences<'a> {
+    candidates: Candidates,
+    before: ByKey<'a>,
+    after: ByKey<'a>,
+    found: Vec<Difference>,
+    /// Keys up to this one are left out.
+    skipped: Option<DocumentKey>,
+}
+
+impl<'a> Differences<'a> {
+    pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, Refusal> {
+        let (old, new) = (from.parts(name), to.parts(name));
+        let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
+        let has_same_chunks = from.chunks(name) == to.chunks(name);
+        let mut candidates = Candidates::default();
+        for shard in shards {
+            let state = |parts: &'a [Part]| {
+                parts
+                    .iter()
+                    .find(|part| part.shard == *shard)
+                    .map(Part::lookup)
+                    .transpose()
+            };
+            if has_same_chunks {
+                candidates.add([state(old)?, state(new)?]);
+            } else {
+                // A document that was deleted after its chunk moved may be unchanged here, as an orphan.
+                candidates.add([state(old)?, None]);
+                candidates.add([None, state(new)?]);
+            }
+        }
+        Ok(Differences {
+            candidates,
+            before: from.by_key(name)?,
+            after: to.by_key(name)?,
+            found: Vec::new(),
+            skipped: None,
+        })
+    }
+
+    /// Whether another document with the key of the last one differs too.
+    pub fn repeats_key(&self) -> bool {
+        !self.found.is_empty()
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Difference>, Refusal> {
+        while self.found.is_empty()
+            && let Some(key) = self.candidates.next().await.map_err(unreadable)?
+        {
+            // Layers in scratch storage are not metered, so nothing else may yield here.
+            tokio::task::coop::consume_budget().await;
+            if self.skipped.as_ref() >= Some(&key) {
+                continue;
+            }
+            self.found = Difference::between(&key, self.before.get(&key).await?, self.after.get(&key).await?);
+        }
+        Ok(self.found.pop())
+    }
+}
+
+/// How far a comparison has come: its collection, the last key that was sent, and the counts up to there.
+#[derive(Default)]
+pub struct Progress(Option<(Namespace, Option<DocumentKey>, CollectionDiff)>);
+
+/// Sends a line for each collection that differs, after its documents if `show` is set. After an error of the stores it can be
+/// called again with other datasets of the same instants.
+pub async fn run(
+    names: &Namespaces,
+    [from, to]: [&Dataset; 2],
+    show: bool,
+    progress: &mut Progress,
+    out: &Lines,
+) -> Result<(), Refusal> {
+    let (mut chosen, lacking) = chosen(names, from.names().chain(to.names()), &[from, to])?;
+    if let Some((reached, ..)) = &progress.0 {
+        chosen.retain(|name| *name >= reached);
+    } else {
+        out.send(PastLine::From(from.at.into())).await?;
+        out.send(PastLine::To(to.at.into())).await?;
+        let earlier = if from.at <= to.at { from } else { to };
+        for doubt in earlier
+            .doubts
+            .iter()
+            .chain(&from.remarks)
+            .chain(&to.remarks)
+            .chain(&lacking)
+        {
+            out.remark(doubt.clone()).await?;
+        }
+    }
+    for name in chosen {
+        let (mut report, mut last) = (
+            Report::new(name, from, to.definition(name).map(defined), show, out),
+            None,
+        );
+        if let Some((_, key, summary)) = progress.0.take() {
+            (last, report.summary) = (key, summary);
+        }
+        let compared = async {
+            let mut differences = Differences {
+                skipped: last.clone(),
+                ..Differences::new(name, from, to)?
+            };
+            while let Some(difference) = differences.next().await? {
+                report.add(&difference).await?;
+                last = Some(difference.key);
+            }
+            Ok(())
+        };
+        if let Err(refusal) = compared.await {
+            progress.0 = Some((name.clone(), last, report.summary));
+            return Err(refusal);
+        }
+        report.finish().await?;
+    }
+    Ok(())
+}
+
+/// The collections that are compared, of those that either side has.
+///
+/// Those whose documents a side lacks are named in a remark instead.
+pub(super) fn chosen<'a>(
+    names: &Namespaces,
+    all: impl Iterator<Item = &'a Namespace>,
+    sides: &[&Dataset],
+) -> Result<(BTreeSet<&'a Namespace>, Option<String>), Refusal> {
+    let mut chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
+    if chosen.is_empty() && *names != Namespaces::OfUsers {
+        let message = "--ns matches no collection on either side; check its spelling";
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    }
+    let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_whole(name));
+    let lacking = Vec::from_iter(chosen.extract_if(.., |name| require(name).is_err()));
+    let Some(first) = lacking.first() else {
+        return Ok((chosen, None));
+    };
+    if chosen.is_empty() {
+        require(first)?;
+    }
+    let remark = format!(
+        "collections that the backup lacks because of its filter are not compared: {}, such as {first}",
+        lacking.len()
+    );
+    Ok((chosen, Some(remark)))
+}
+
+/// Counts and sends the differences of one collection.
+pub(super) struct Report<'a> {
+    summary: CollectionDiff,
+    show: bool,
+    out: &'a Lines,
+}
+
+impl<'a> Report<'a> {
+    pub fn new(name: &Namespace, from: &Dataset, to: Option<Defined>, show: bool, out: &'a Lines) -> Self {
+        let summary = CollectionDiff {
+            namespace: name.to_string(),
+            definition: redefined(from.definition(name).map(defined), to),
+            ..CollectionDiff::default()
+        };
+        Report { summary, show, out }
+    }
+
+    pub async fn add(&mut self, difference: &Difference) -> Result<(), Refusal> {
+        match difference.operation() {
+            Operation::Insert => self.summary.added += 1,
+            Operation::Delete => self.summary.removed += 1,
+            _ => self.summary.changed += 1,
+        }
+        if !self.show {
+            return Ok(());
+        }
+        let shown = DocumentDiff {
+            namespace: self.summary.namespace.clone(),
+            before: difference.before.as_deref().map(json::relaxed).transpose()?,
+            after: difference.after.as_deref().map(json::relaxed).transpose()?,
+        };
+        self.out.send(PastLine::Difference(shown)).await
+    }
+
+    pub async fn finish(self) -> Result<(), Refusal> {
+        let summary = self.summary;
+        if summary.added + summary.removed + summary.changed == 0 && summary.definition.is_empty() {
+            return Ok(());
+        }
+        self.out.send(PastLine::Collection(summary)).await
+    }
+}
+
+/// The UUID of a collection, with its options and indexes.
+pub(super) type Defined = (CollectionUuid, Canonical);
+
+pub(super) fn defined(collection: &Collection) -> Defined {
+    let indexes = collection.indexes().iter().map(AsRef::as_ref);
+    (collection.uuid(), Canonical::of(collection.options(), indexes))
+}
+
+/// What differs beside the documents.
+pub(super) fn redefined(old: Option<Defined>, new: Option<Defined>) -> Vec<String> {
+    let (old, new) = match (old, new) {
+        (Some(old), Some(new)) => (old, new),
+        (None, _) => return vec!["created".to_owned()],
+        (_, None) => return vec!["dropped".to_owned()],
+    };
+    let replaced = (old.0 != new.0).then_some("replaced");
+    replaced
+        .into_iter()
+        .chain(old.1.differing_parts(&new.1))
+        .map(str::to_owned)
+        .collect()
+}

@@ -1,0 +1,152 @@
+//! Writes documents as Extended JSON, with their fields in order. Pure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use headwater_model::Namespace;
+use headwater_oplog::raw::{self, Element, kind};
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::DocumentDiff;
+use headwater_restore::definitions;
+use headwater_restore::dump::json;
+
+use super::whole;
+
+/// The length of a value, and the number of fields, that a report shows: a few lines of a terminal.
+const BRIEF_CHARACTERS: usize = 100;
+const EXAMPLE_FIELDS: usize = 10;
+
+/// A document in the relaxed form, which has plain numbers and readable dates.
+pub(super) fn relaxed(document: &[u8]) -> Result<String, Refusal> {
+    text(document, false)
+}
+
+/// A document in the canonical or the relaxed form.
+pub(super) fn text(document: &[u8], canonical: bool) -> Result<String, Refusal> {
+    let mut out = String::with_capacity(document.len());
+    value(&mut out, whole(document), canonical).map_err(Refusal::internal)?;
+    Ok(out)
+}
+
+/// One value in the relaxed form, for a report; of a damaged one, the part that can be read.
+pub(super) fn of_value(element: Element<'_>) -> String {
+    let mut out = String::new();
+    _ = value(&mut out, element, false);
+    out
+}
+
+/// Like [`of_value`], but shortened.
+pub(super) fn brief(element: Element<'_>) -> String {
+    shortened(of_value(element))
+}
+
+fn shortened(text: String) -> String {
+    match text.char_indices().nth(BRIEF_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+/// Like [`brief`], in a form that differs from that of another value: with its types, or from near the first difference on.
+fn contrasted(own: Element<'_>, other: Option<&Element<'_>>) -> String {
+    let Some(other) = other.filter(|other| **other != own) else {
+        return brief(own);
+    };
+    let is_canonical = of_value(own) == of_value(*other);
+    let [own, other] = [own, *other].map(|element| {
+        let mut out = String::new();
+        _ = value(&mut out, element, is_canonical);
+        out
+    });
+    match own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count() {
+        same if same < BRIEF_CHARACTERS => shortened(own),
+        same => shortened(format!(
+            "…{}",
+            String::from_iter(own.chars().skip(same - BRIEF_CHARACTERS / 4))
+        )),
+    }
+}
+
+/// Whether two states of a document differ in more than the types of numbers and the order of their fields.
+pub(super) fn differ_in_value(states: [&Option<Bytes>; 2]) -> bool {
+    let [before, after] = states.map(|state| {
+        let fields = state.iter().flat_map(|document| raw::elements(document)).flatten();
+        BTreeMap::from_iter(fields.map(|field| (field.name, of_value(field))))
+    });
+    before != after
+}
+
+/// Two states of a document, each with its `_id` and its first fields that differ. A long value becomes a shortened text.
+pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) -> DocumentDiff {
+    let side = |own: &Option<Bytes>, other: &Option<Bytes>| {
+        let others = other.iter().flat_map(|other| raw::elements(other)).flatten();
+        let others: BTreeMap<_, _> = others.map(|field| (field.name, field)).collect();
+        let shown = raw::elements(own.as_ref()?).flatten();
+        let shown = shown.filter(|field| field.name == b"_id" || others.get(field.name) != Some(field));
+        let fields = shown.take(EXAMPLE_FIELDS).map(|field| {
+            let (mut out, value) = (String::new(), contrasted(field, others.get(field.name)));
+            json::text(&mut out, &String::from_utf8_lossy(field.name));
+            out.push(':');
+            match value.ends_with('…') || value.starts_with('…') {
+                true => json::text(&mut out, value.trim_start_matches('"')),
+                false => out.push_str(&value),
+            }
+            out
+        });
+        Some(format!("{{{}}}", Vec::from_iter(fields).join(",")))
+    };
+    DocumentDiff {
+        namespace: name.to_string(),
+        before: side(before, after),
+        after: side(after, before),
+    }
+}
+
+fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), raw::BsonFault> {
+    match element.kind {
+        kind::DOCUMENT | kind::ARRAY => {
+            let is_array = element.kind == kind::ARRAY;
+            out.push(if is_array { '[' } else { '{' });
+            for (n, inner) in raw::elements(element.value).enumerate() {
+                let inner = inner?;
+                if n > 0 {
+                    out.push(',');
+                }
+                if !is_array {
+                    json::text(out, &String::from_utf8_lossy(inner.name));
+                    out.push(':');
+                }
+                value(out, inner, canonical)?;
+            }
+            out.push(if is_array { ']' } else { '}' });
+        }
+        kind::STRING => json::text(out, &String::from_utf8_lossy(element.text().unwrap_or_default())),
+        kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DATE if !canonical => {
+            out.push_str(&definitions::value(element).into_relaxed_extjson().to_string());
+        }
+        _ => json::value(out, &definitions::value(element)),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+
+    #[test]
+    fn an_example_shows_a_difference_that_one_can_see() {
+        let long = |end: &str| doc! { "_id": 1, "a": { "text": "x".repeat(300), "end": end } };
+        for (before, after, is_in_value) in [
+            (doc! { "_id": 1, "price": 0 }, doc! { "_id": 1, "price": 0_i64 }, false),
+            (long("old"), long("new"), true),
+        ] {
+            let [before, after] = [before, after].map(|state| Some(Bytes::from(state.to_vec().unwrap())));
+            let shown = example(&Namespace::new("shop", "orders"), [&before, &after]);
+            assert_ne!(shown.before, shown.after);
+            serde_json::from_str::<serde_json::Value>(&shown.after.unwrap()).unwrap();
+            assert_eq!(differ_in_value([&before, &after]), is_in_value);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Reads the past of a deployment without restoring it.
+//!
+//! * [`dataset`]: a deployment at one instant, as its routers show it; [`query`] searches it, [`diff`] compares two.
+//! * [`listing`] and [`scan`]: its definitions and documents as BSON.
+//! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
+//! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
+//! * [`bursts`] and [`versions`]: what users see of those changes; [`incidents`]: which of them stand out (pure).
+//! * [`selector`] chooses changes (pure), [`journal`] sorts them by document, and [`undo`] takes them back.
+//! * [`writer`]: the writes of undo and rewind; [`runs`]: how those are found in the oplog.
+//! * [`meter`]: counts what a request reads.
+//!
+//! Every error here ends a user's request and is never retried, so errors are [`Refusal`]s.
+
+pub mod bursts;
+pub mod dataset;
+pub mod diff;
+pub mod dropped_databases;
+pub mod incidents;
+pub mod journal;
+mod json;
+pub mod listing;
+pub mod live;
+pub mod meter;
+pub mod query;
+mod renames;
+pub mod replay;
+pub mod rewind;
+pub mod runs;
+pub mod scan;
+pub mod selector;
+pub mod source_diff;
+mod spool;
+pub mod stretches;
+pub mod undo;
+pub mod versions;
+pub mod writer;
+
+use std::collections::BTreeSet;
+
+use headwater_head::HeadError;
+use headwater_model::{Namespace, limits, readable};
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw::{Element, kind};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::{BsonBatch, PastLine};
+use headwater_query::Filter;
+use headwater_restore::naming::Namespaces;
+use tokio::sync::mpsc;
+
+use self::dataset::Dataset;
+
+/// Work on one instant that remembers how far it has come.
+pub trait Resumable: Send + Sync {
+    /// The collections whose documents it reads.
+    fn collections(&self) -> Namespaces;
+
+    /// The keys of all documents of users that it reads, if they are few. The collation of a collection can widen them, so
+    /// the answer without a `dataset` is a guess.
+    fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>>;
+
+    /// Does the remaining work. After an error of the stores it can be called with another dataset of the same instant.
+    fn resume(&mut self, dataset: &Dataset, out: &Lines) -> impl Future<Output = Result<(), Refusal>> + Send;
+}
+
+/// Takes the lines of an answer.
+pub struct Lines(pub mpsc::Sender<PastLine>);
+
+impl Lines {
+    /// Sends a line; waits while the reader is behind. Small documents queue up, so that threads need not switch for each. Any other
+    /// line may have 16 MiB, and so waits until the queue is empty.
+    pub async fn send(&self, line: PastLine) -> Result<(), Refusal> {
+        const SMALL_BYTES: usize = 16 << 10;
+        let is_small = matches!(&line, PastLine::Document(text) if text.len() <= SMALL_BYTES);
+        let places = self
+            .0
+            .reserve_many(if is_small { 1 } else { self.0.max_capacity() })
+            .await;
+        let sent = places
+            .ok()
+            .and_then(|mut places| places.next())
+            .map(|place| place.send(line));
+        sent.ok_or_else(|| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
+    }
+
+    async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), Refusal> {
+        let batch = BsonBatch {
+            bytes: documents.len() as u64,
+            resume_token,
+            documents: documents.into(),
+        };
+        self.send(PastLine::Batch(batch)).await
+    }
+
+    /// Sends a remark.
+    pub async fn remark(&self, text: String) -> Result<(), Refusal> {
+        self.send(PastLine::Remark(text)).await
+    }
+}
+
+/// Parses the name of one collection.
+pub fn namespace(text: &str) -> Result<Namespace, Refusal> {
+    Namespace::parse(text)
+        .ok_or_else(|| Refusal::invalid(format!("{text:?} is not a collection name; write db.collection")))
+}
+
+/// The keys of all documents that can match, if a filter names a few values of `_id`.
+fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
+    let points = filter
+        .id_ranges()
+        .into_iter()
+        .map(|range| range.from.filter(|from| Some(from) == range.to.as_ref()));
+    points
+        .collect::<Option<BTreeSet<_>>>()
+        .filter(|keys| keys.len() <= limits::INDEXED_KEYS_MAX)
+}
+
+/// A document as a value.
+fn whole(document: &[u8]) -> Element<'_> {
+    Element {
+        kind: kind::DOCUMENT,
+        name: b"",
+        value: document,
+    }
+}
+
+fn unreadable(error: HeadError) -> Refusal {
+    match error {
+        HeadError::Store(error) => error.into(),
+        lost @ (HeadError::Lost { .. } | HeadError::Partial(_)) => {
+            Refusal::new(RefusalKind::NotRestorable, lost.to_string())
+        }
+        other => Refusal::internal(other),
+    }
+}
+
+/// Refuses a request that holds too much in memory.
+fn check_memory(bytes: usize, what: &str, cure: &str) -> Result<(), Refusal> {
+    if bytes <= limits::PAST_MEMORY_MAX_BYTES {
+        return Ok(());
+    }
+    let most = readable::bytes(limits::PAST_MEMORY_MAX_BYTES as u64);
+    Err(Refusal::invalid(format!(
+        "{what} need more than {most} of memory; {cure}"
+    )))
+}

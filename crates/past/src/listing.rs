@@ -1,0 +1,87 @@
+//! Sends the definitions of an instant as BSON: `{ns, uuid, options, indexes, count, size}` for a collection, and for a view
+//! its document of `system.views`.
+
+use std::collections::BTreeSet;
+
+use bson::{Uuid, doc};
+use headwater_head::Count;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::PastLine;
+use headwater_query::KeyRange;
+use headwater_restore::definitions;
+use headwater_restore::materialize::described;
+use headwater_restore::naming::Namespaces;
+
+use super::dataset::Dataset;
+use super::{Lines, Resumable, check_memory};
+
+/// A request for the definitions.
+pub struct Listing {
+    /// Whether `count` and `size` are estimated; otherwise they are 0.
+    pub sizes: bool,
+}
+
+impl Resumable for Listing {
+    fn collections(&self) -> Namespaces {
+        Namespaces::Nothing
+    }
+
+    fn keys(&self, _: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>> {
+        (!self.sizes).then(BTreeSet::new)
+    }
+
+    /// It sends nothing before it has read everything, so it can begin again.
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+        let mut all = Vec::new();
+        let mut add = |definition: &[u8]| {
+            all.extend_from_slice(definition);
+            check_memory(all.len(), "the definitions", "use `headwater query`")
+        };
+        for name in dataset.names() {
+            // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.
+            let is_whole = dataset.require_whole(name).is_ok();
+            if !is_whole
+                && dataset
+                    .members
+                    .iter()
+                    .any(|member| !member.head().filter().includes(name))
+            {
+                add(bson::rawdoc! { "excluded": name.to_string() }.as_bytes())?;
+                continue;
+            }
+            let Some(found) = dataset.definition(name) else {
+                continue;
+            };
+            let size = if self.sizes && is_whole {
+                dataset.size(name).await?
+            } else {
+                Count::default()
+            };
+            let collection = described(found, size).map_err(Refusal::internal)?;
+            if collection.is_temporary() {
+                continue;
+            }
+            let definition = doc! {
+                "ns": name.to_string(),
+                "uuid": Uuid::from_bytes(collection.uuid.0),
+                "options": collection.options,
+                "indexes": dataset.indexes.get(name).unwrap_or(&collection.indexes).to_vec(),
+                "count": collection.documents as i64,
+                "size": collection.bytes as i64,
+            };
+            add(definitions::encode(&definition).map_err(Refusal::internal)?.as_bytes())?;
+            if name.coll == "system.views" {
+                let mut views = dataset.in_order(name, KeyRange::ALL, None)?;
+                while let Some((_, view)) = views.next().await? {
+                    add(&view)?;
+                }
+            }
+        }
+        if let Some(member) = dataset.members.first() {
+            out.send(PastLine::ServerVersion(member.source_version().to_owned()))
+                .await?;
+        }
+        out.batch(all, None).await
+    }
+}

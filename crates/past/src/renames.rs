@@ -1,0 +1,38 @@
+//! Finds when a cluster shows a rename. Pure.
+//!
+//! The entry of the primary shard is what users see as the event, but the cluster switches only with a later commit. By the
+//! end of the operation it has.
+
+use std::collections::BTreeMap;
+
+use headwater_model::{Namespace, Ts};
+use headwater_oplog::key::DocumentKey;
+use headwater_restore::routing::operations::Operation;
+
+/// Follows the entries of one shard.
+#[derive(Default)]
+pub(super) struct Renames {
+    /// The operations in progress, each with the entries of its renames.
+    open: BTreeMap<DocumentKey, (Operation, Vec<Ts>)>,
+    /// The end of the operation, by the entry of its rename.
+    pub ends: BTreeMap<Ts, Ts>,
+}
+
+impl Renames {
+    /// The shard begins to coordinate an operation.
+    pub fn begin(&mut self, operation: Operation) {
+        self.open.insert(operation.key.clone(), (operation, Vec::new()));
+    }
+
+    /// A collection gets a name.
+    pub fn rename(&mut self, to: &Namespace, at: Ts) {
+        let own = self.open.values_mut().filter(|(operation, _)| operation.names(to));
+        own.for_each(|(_, renames)| renames.push(at));
+    }
+
+    /// An operation ends.
+    pub fn end(&mut self, key: &DocumentKey, at: Ts) {
+        let renames = self.open.remove(key).into_iter().flat_map(|(_, renames)| renames);
+        self.ends.extend(renames.map(|rename| (rename, at)));
+    }
+}

@@ -1,0 +1,94 @@
+//! Compares an instant with the live database. Both sides are read in the order of `_id`, so memory does not grow with
+//! the data. The oplog is not used: the answer is right while the backup is stopped, too.
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use headwater_head::live::is_users;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::PastLine;
+use headwater_query::KeyRange;
+use headwater_restore::naming::Namespaces;
+
+use super::Lines;
+use super::dataset::Dataset;
+use super::diff::{Difference, Report, chosen};
+use super::live::LiveDatabase;
+use super::meter::Meter;
+
+/// Sends a line for each collection of users that differs, after its documents if `show` is set.
+pub async fn run(
+    names: &Namespaces,
+    from: &Dataset,
+    live: &LiveDatabase,
+    show: bool,
+    meter: &Meter,
+    out: &Lines,
+) -> Result<(), Refusal> {
+    let listed = live.collections(names).await?;
+    let (chosen, lacking) = chosen(
+        names,
+        from.names().filter(|name| is_users(name)).chain(listed.keys()),
+        &[from],
+    )?;
+    out.send(PastLine::From(from.at.into())).await?;
+    for doubt in from.doubts.iter().chain(&lacking) {
+        out.remark(doubt.clone()).await?;
+    }
+    for name in chosen {
+        let (defined, documents) = match listed.get(name) {
+            Some(found) => (Some(live.defined(found).await?), live.documents(found, meter).await?),
+            None => (None, stream::empty().boxed()),
+        };
+        let stored = stream::try_unfold(from.in_order(name, KeyRange::ALL, None)?, |mut scan| async move {
+            Ok(scan.next().await?.map(|(_, document)| (document, scan)))
+        });
+        let (mut before, mut after) = (Side::new(stored.boxed()).await?, Side::new(documents).await?);
+        let mut report = Report::new(name, from, defined, show, out);
+        while let Some(key) = lowest_key(&before, &after) {
+            for difference in Difference::between(&key, before.take(&key).await?, after.take(&key).await?) {
+                report.add(&difference).await?;
+            }
+        }
+        report.finish().await?;
+    }
+    Ok(())
+}
+
+fn lowest_key(one: &Side<'_>, other: &Side<'_>) -> Option<DocumentKey> {
+    one.next.iter().chain(&other.next).map(|(key, _)| key).min().cloned()
+}
+
+/// Documents in the order of their keys, with the next one read ahead.
+struct Side<'a> {
+    documents: BoxStream<'a, Result<Bytes, Refusal>>,
+    next: Option<(DocumentKey, Bytes)>,
+}
+
+impl<'a> Side<'a> {
+    async fn new(documents: BoxStream<'a, Result<Bytes, Refusal>>) -> Result<Self, Refusal> {
+        let mut side = Side { documents, next: None };
+        side.advance().await?;
+        Ok(side)
+    }
+
+    async fn advance(&mut self) -> Result<(), Refusal> {
+        if let Some(document) = self.documents.try_next().await? {
+            self.next = Some((
+                DocumentKey::of_document(&document).map_err(Refusal::internal)?,
+                document,
+            ));
+        }
+        Ok(())
+    }
+
+    async fn take(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, Refusal> {
+        let mut found = Vec::new();
+        while let Some((_, document)) = self.next.take_if(|(next, _)| next == key) {
+            found.push(document);
+            self.advance().await?;
+        }
+        Ok(found)
+    }
+}

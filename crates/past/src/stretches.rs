@@ -1,0 +1,97 @@
+//! Chooses the parts of the oplog that a search replays, each with the image that it starts from. Pure.
+//!
+//! The planner of restores decides how far an image reaches, so a search never replays what a restore would not.
+
+use headwater_model::Ts;
+use headwater_restore::plan::{Base, ContiguousRange, Plan, restorable};
+
+/// An instant, and the oplog after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// The instant where the replay starts.
+    pub start: Plan,
+    /// The last position that is replayed; that of the start for a snapshot without oplog.
+    pub until: Ts,
+}
+
+impl Stretch {
+    /// The stretch with up to so many seconds before it, as far as its image allows.
+    pub fn begun_earlier(&self, seconds: u32) -> Stretch {
+        let base = self.start.base.clone();
+        let until = Ts::new(self.start.until.seconds().saturating_sub(seconds), 0).max(base.at.ts);
+        Stretch {
+            start: Plan {
+                verbatim: until == base.at.ts,
+                base,
+                until,
+            },
+            until: self.until,
+        }
+    }
+}
+
+/// The stretches that cover everything restorable from `since` to `until`, oldest first.
+pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: Ts) -> Vec<Stretch> {
+    let reach = |base| Some((base, restorable(std::slice::from_ref(base), ranges).first()?.to));
+    let mut usable: Vec<(&Base, Ts)> = bases.iter().filter_map(reach).collect();
+    usable.retain(|(base, reach)| *reach >= since && base.at.ts <= until);
+    usable.sort_by_key(|(base, _)| (base.at.ts, base.incarnation));
+    let (mut found, mut covered) = (Vec::new(), since);
+    while let Some(&(base, reach)) = usable
+        .iter()
+        .rfind(|(base, _)| base.at.ts <= covered)
+        .or(usable.first())
+    {
+        let start = covered.max(base.at.ts);
+        found.push(Stretch {
+            start: Plan {
+                base: base.clone(),
+                until: start,
+                verbatim: start == base.at.ts,
+            },
+            until: reach.min(until),
+        });
+        covered = reach;
+        usable.retain(|(_, reach)| *reach > covered && covered < until);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::{Incarnation, Optime};
+
+    use super::*;
+
+    #[test]
+    fn a_search_starts_at_the_nearest_image_and_again_after_each_gap() {
+        let (at, incarnation) = (|n| Optime::new(Ts(n), 1), Incarnation(1));
+        let bases = [5, 20, 30, 60].map(|n| Base {
+            name: String::new(),
+            snapshot: None,
+            incarnation,
+            at: at(n),
+            documents: 0,
+            bytes: 0,
+            damaged_objects: 0,
+        });
+        let ranges = [(10, 40), (50, 90)].map(|(start, tip)| ContiguousRange {
+            incarnation,
+            start: at(start),
+            tip: at(tip),
+        });
+        for (since, until, wanted) in [
+            (0, 99, vec![(5, 5, 5), (20, 20, 40), (60, 60, 90)]),
+            (35, 70, vec![(30, 35, 40), (60, 60, 70)]),
+            (25, 25, vec![(20, 25, 25)]),
+            (41, 59, vec![]),
+            (91, 99, vec![]),
+        ] {
+            let found = stretches(&bases, &ranges, Ts(since), Ts(until));
+            let found = found
+                .iter()
+                .map(|one| (one.start.base.at.ts.0, one.start.until.0, one.until.0));
+            assert_eq!(found.collect::<Vec<_>>(), wanted, "{since} to {until}");
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Carries out the plan of an undo: renames and collections, then documents, then indexes and views.
+
+use std::collections::BTreeSet;
+
+use bson::{Document, doc};
+use bytes::Bytes;
+use headwater_model::Namespace;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
+use headwater_protocol::undo::{ConflictKind, UndoView};
+use headwater_restore::load::create::making;
+use headwater_restore::load::features::Features;
+use headwater_restore::load::target::majority;
+use headwater_restore::naming::{Item, Kind};
+
+use super::catalog::Action;
+use super::merge::{Conflict, merge};
+use super::{Intent, UndoPlan, holds_views};
+use crate::Lines;
+use crate::live::LiveDatabase;
+use crate::writer::plan::Write;
+use crate::writer::{Outcome, Purpose, Session};
+
+impl UndoPlan {
+    /// Requires that the collections of the server have the UUIDs of the backup. If the plan has only dropped
+    /// collections, any other one is asked.
+    pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), Refusal> {
+        let other = |name: &str| {
+            let message = format!(
+                "the server at --to-uri does not have the {name} of this backup; pass the address of the source, or \
+                 run the command again if a collection was created or dropped just now"
+            );
+            Err(Refusal::new(RefusalKind::Conflict, message))
+        };
+        let fates = self
+            .catalog
+            .fates
+            .values()
+            .flatten()
+            .filter(|fate| !holds_views(&fate.name));
+        let mut is_known = false;
+        for fate in fates.collect::<Vec<_>>() {
+            let name = fate.known_as.as_ref().unwrap_or(&fate.name);
+            let uuid = live.uuid(name).await?;
+            if uuid.as_ref() != self.uuids.get(name) {
+                return other(&name.to_string());
+            }
+            is_known |= uuid.is_some();
+        }
+        if is_known {
+            return Ok(());
+        }
+        let (mut asked, mut differs) = (BTreeSet::new(), false);
+        for (name, uuid) in &self.uuids {
+            // The user may have no right to list this database.
+            if asked.insert(&name.db)
+                && let Ok(found) = live.uuid(name).await
+            {
+                if found == Some(*uuid) {
+                    return Ok(());
+                }
+                differs = true;
+            }
+        }
+        match differs {
+            true => other("collections"),
+            false => {
+                out.remark(
+                    "the user in --to-uri lacks permission to list any collection that shows whether this server is \
+                     the source"
+                        .to_owned(),
+                )
+                .await
+            }
+        }
+    }
+
+    /// Changes the source, and keeps `view` current. `is_alone` tells whether no other run can have taken back the same
+    /// changes since the plan.
+    pub async fn carry_out(
+        &self,
+        intent: &Intent,
+        session: &mut Session<'_>,
+        is_alone: &(dyn Fn() -> bool + Sync),
+        view: &mut UndoView,
+        out: &Lines,
+    ) -> Result<(), Refusal> {
+        let (live, features) = (session.live, session.features);
+        let mut undoing = Undoing {
+            intent,
+            is_alone,
+            view,
+            out,
+        };
+        undoing.report().await?;
+        for action in &self.catalog.first {
+            action.run(live, features).await?;
+        }
+        self.writes.carry_out(session, &mut undoing).await?;
+        for action in &self.catalog.last {
+            match action.run(live, features).await {
+                Err(refusal) if refusal.kind == RefusalKind::Conflict => {
+                    undoing.view.definition_conflicts += 1;
+                    undoing
+                        .view
+                        .definitions
+                        .retain(|planned| *planned != action.to_string());
+                    let conflict = Conflict::new(ConflictKind::Rejected, refusal.message);
+                    out.send(PastLine::Conflict(conflict.about(action.namespace(), None)))
+                        .await?;
+                }
+                outcome => outcome?,
+            }
+        }
+        undoing.report().await
+    }
+}
+
+impl Action {
+    async fn run(&self, live: &LiveDatabase, features: Features) -> Result<(), Refusal> {
+        let (db, mut command) = self.command(features);
+        command.insert("writeConcern", majority());
+        let reply = live.target.try_run(db, &command).await;
+        reply
+            .map(drop)
+            .map_err(|error| live.refusal(&format!("the step \"{self}\""), &error))
+    }
+
+    /// The database and the command. Definitions are sent as a restore sends them.
+    fn command(&self, features: Features) -> (&str, Document) {
+        let name = self.namespace();
+        let (kind, data) = match self {
+            Action::Rename(_, to) => {
+                return (
+                    "admin",
+                    doc! { "renameCollection": name.to_string(), "to": to.to_string() },
+                );
+            }
+            Action::Create(data) | Action::Index(data) => (Kind::Collection, Some(data.clone())),
+            Action::View(view) => (Kind::View(view.clone()), None),
+        };
+        let plan = making(&Item::new(name.clone(), kind, data), name, features);
+        let command = match self {
+            Action::Index(_) => doc! { "createIndexes": &name.coll, "indexes": plan.indexes },
+            // The expiry is set at once, since `collMod` needs more than the role `readWrite`.
+            _ => plan
+                .create
+                .into_iter()
+                .chain(plan.expire)
+                .flatten()
+                .filter(|(field, _)| field != "collMod")
+                .collect(),
+        };
+        (&name.db, command)
+    }
+}
+
+struct Undoing<'a> {
+    intent: &'a Intent,
+    is_alone: &'a (dyn Fn() -> bool + Sync),
+    view: &'a mut UndoView,
+    out: &'a Lines,
+}
+
+impl Purpose for Undoing<'_> {
+    type Conflict = Conflict;
+
+    const FOLLOWS_MOVES: bool = true;
+
+    fn reconcile(&self, write: &Write, live: Option<&Bytes>) -> Result<Option<Bytes>, Conflict> {
+        let key = DocumentKey::of_document(write.document());
+        let mut rules = key.map(|key| self.intent.rules(&key)).unwrap_or_default();
+        if !(self.is_alone)() {
+            // The other run may have corrected a counter already. The next run sees in the oplog whether it has.
+            rules.counters = &[];
+        }
+        let (wanted, conflict) = merge([write.present.as_ref(), live, write.wanted.as_ref()], rules);
+        conflict.map_or(Ok(wanted), Err)
+    }
+
+    async fn record(&mut self, name: &Namespace, write: &Write, outcome: Outcome<Conflict>) -> Result<(), Refusal> {
+        let conflict = match outcome {
+            Outcome::Written => {
+                self.view.written += 1;
+                return Ok(());
+            }
+            Outcome::AlreadyRight => {
+                self.view.write -= 1;
+                self.view.already_right += 1;
+                return Ok(());
+            }
+            Outcome::Changed(conflict) => conflict,
+            Outcome::HeldBack => Conflict::new(ConflictKind::SameTransaction, ""),
+            Outcome::Busy => Conflict::new(ConflictKind::Busy, ""),
+            Outcome::Rejected(reason) => Conflict::new(ConflictKind::Rejected, reason),
+        };
+        self.view.write -= 1;
+        self.view.conflicts += 1;
+        self.out
+            .send(PastLine::Conflict(conflict.about(name, Some(write.document()))))
+            .await
+    }
+
+    async fn report(&mut self) -> Result<(), Refusal> {
+        self.out.send(PastLine::Undo(Box::new(self.view.clone()))).await
+    }
+}

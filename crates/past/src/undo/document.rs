@@ -1,0 +1,253 @@
+//! Follows one document through its changes, and works out what it would be without the selected ones. Pure.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use headwater_model::Ts;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::record::Record;
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::past::Operation;
+use headwater_protocol::undo::ConflictKind;
+
+use super::Intent;
+use super::merge::{Conflict, Rules, merge, with_field_of};
+use crate::journal::Step;
+use crate::replay::Origin;
+use crate::runs::{Run, RunId};
+
+/// A document before the first kept change that a run may have taken back.
+struct Checkpoint {
+    present: Option<Bytes>,
+    wanted: Option<Bytes>,
+    conflict: Option<Conflict>,
+}
+
+/// One document, up to some change.
+pub(super) struct Course<'a> {
+    intent: &'a Intent,
+    rules: Rules<'a>,
+    /// The document as the source had it.
+    pub present: Option<Bytes>,
+    /// The document without the selected changes.
+    pub wanted: Option<Bytes>,
+    /// Any version of it, for its `_id`.
+    pub sample: Option<Bytes>,
+    conflict: Option<Conflict>,
+    /// Whether a change did not fit the document before it.
+    pub is_ambiguous: bool,
+    /// The time of the first selected change, or of the last one that hit a sound document.
+    pub selected_at: Option<Ts>,
+    last_selected: Ts,
+    /// The number of selected changes.
+    pub changes: u64,
+    /// The selected transactions, each with its number of selected oplog entries.
+    pub transactions: BTreeMap<(u128, i64), u64>,
+    /// Whether a change was kept after a selected one.
+    pub is_merged: bool,
+    /// Whether such a change replaced the whole document.
+    pub is_replaced: bool,
+    /// The runs that took the selected changes back.
+    repairs: BTreeSet<RunId>,
+    checkpoints: BTreeMap<RunId, Checkpoint>,
+    /// The number of changes that only the filters leave out.
+    pub filtered: u64,
+}
+
+impl<'a> Course<'a> {
+    /// Begins with the documents that have the key before the first change.
+    pub fn new(intent: &'a Intent, key: &DocumentKey, found: &[Bytes]) -> Course<'a> {
+        Course {
+            intent,
+            rules: intent.rules(key),
+            present: found.first().cloned(),
+            wanted: found.first().cloned(),
+            sample: found.first().cloned(),
+            conflict: None,
+            is_ambiguous: found.len() > 1,
+            selected_at: None,
+            changes: 0,
+            transactions: BTreeMap::new(),
+            last_selected: Ts::ZERO,
+            is_merged: false,
+            is_replaced: false,
+            repairs: BTreeSet::new(),
+            checkpoints: BTreeMap::new(),
+            filtered: 0,
+        }
+    }
+
+    /// A drop deletes the document. If another collection took the name at once, the document of that one replaces it.
+    pub fn drop_at(&mut self, at: Ts, is_selected: bool, after: Option<Bytes>) {
+        self.sample = self.sample.take().or_else(|| after.clone());
+        match is_selected {
+            _ if self.present == after => {}
+            true => self.select(at, after),
+            false => self.keep(at, None, after),
+        }
+    }
+
+    /// Follows changes that became visible together.
+    pub fn commit(&mut self, steps: Vec<Step>) -> Result<(), Refusal> {
+        let mut steps = in_order(steps, self.present.is_some()).into_iter().peekable();
+        while let Some(step) = steps.next() {
+            let (mut after, mut is_candidate, mut entries) =
+                (self.after(&step, self.present.clone())?, step.is_candidate, 1);
+            // A delete and an insert are one update, as when a shard key moves. So is all that a run writes to a document.
+            let is_of_run = self.intent.run_of(step.origin).is_some();
+            while let Some(next) = steps.next_if(|_| is_of_run || after.is_none()) {
+                after = self.after(&next, after)?;
+                is_candidate |= next.is_candidate;
+                entries += 1;
+            }
+            // A filter cannot be trusted with a document that is not known, so that one is named.
+            if is_candidate && (self.is_ambiguous || self.intent.selector.matches([&self.present, &after])?) {
+                self.changes += 1;
+                let is_batch = is_of_run || !self.intent.selector.written_by.is_empty();
+                if let Some(origin) = step.origin.filter(|origin| origin.is_transaction && !is_batch) {
+                    *self.transactions.entry(origin.id()).or_default() += entries;
+                }
+                self.select(step.at, after);
+            } else {
+                self.filtered += u64::from(is_candidate);
+                self.is_replaced |=
+                    !is_of_run && self.wanted != self.present && matches!(step.record, Record::Document { .. });
+                self.keep(step.at, step.origin, after);
+            }
+        }
+        Ok(())
+    }
+
+    fn after(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, Refusal> {
+        self.is_ambiguous |= before.is_some() == (step.operation == Operation::Insert);
+        let after = step.apply(&before)?;
+        self.sample = self.sample.take().or_else(|| after.clone());
+        Ok(after)
+    }
+
+    fn select(&mut self, at: Ts, after: Option<Bytes>) {
+        if self.wanted == self.present {
+            self.selected_at = Some(at);
+        }
+        self.last_selected = at;
+        self.skip(after);
+    }
+
+    /// Follows a change that is taken back, except for the fields that stay.
+    fn skip(&mut self, after: Option<Bytes>) {
+        if let (Some(wanted), Some(after)) = (&mut self.wanted, &after) {
+            for path in &self.intent.keep_fields {
+                *wanted = with_field_of(wanted, after, path).into();
+            }
+        }
+        self.present = after;
+        self.checkpoints.clear();
+    }
+
+    /// Cancels the write of a run against the other mistake that it took back: all changes since before that mistake count as one.
+    /// Returns whether that has settled the write.
+    fn cancel(&mut self, run: &Run, after: &Option<Bytes>) -> bool {
+        let Some(earlier) = self.checkpoints.get(&run.id) else {
+            return false;
+        };
+        // A run whose time includes the selection may have taken back either.
+        let is_of_other = run.since >= self.last_selected;
+        let rules = Rules {
+            is_repair: !is_of_other,
+            counters: if is_of_other { self.rules.counters } else { &[] },
+            ..self.rules
+        };
+        let (wanted, conflict) = merge([&earlier.present, after, &earlier.wanted].map(Option::as_ref), rules);
+        let is_settled = is_of_other || conflict.is_none() && *after != self.wanted;
+        if is_settled {
+            self.conflict = earlier.conflict.clone().or(conflict);
+            (self.wanted, self.present) = (wanted, after.clone());
+        }
+        is_settled
+    }
+
+    fn keep(&mut self, at: Ts, origin: Option<Origin>, after: Option<Bytes>) {
+        let Some(selected_at) = self.selected_at else {
+            (self.wanted, self.present) = (after.clone(), after);
+            return;
+        };
+        let run = self.intent.run_of(origin);
+        if run.is_some_and(|run| run.reverts.iter().any(|id| self.repairs.contains(id))) {
+            // The undo of an undo makes the mistake again.
+            return self.skip(after);
+        }
+        for run in self.intent.runs.all().filter(|run| run.covers(at)) {
+            self.checkpoints.entry(run.id).or_insert_with(|| Checkpoint {
+                present: self.present.clone(),
+                wanted: self.wanted.clone(),
+                conflict: self.conflict.clone(),
+            });
+        }
+        self.is_merged = true;
+        if run.is_some_and(|run| self.cancel(run, &after)) {
+            return;
+        }
+        let repair =
+            run.filter(|run| run.since < selected_at && selected_at <= run.until && self.wanted != self.present);
+        let mut rules = Rules {
+            is_repair: repair.is_some(),
+            ..self.rules
+        };
+        if after != self.wanted && run.is_some_and(|run| run.since < self.last_selected && selected_at <= run.until) {
+            // That run may have taken back a part of this selection, which must not count a second time.
+            rules.counters = &[];
+        }
+        if after == self.wanted {
+            if let Some(run) = repair {
+                self.repairs.insert(run.id);
+                self.conflict = None;
+                self.checkpoints.clear();
+            } else if run.is_none()
+                && matches!(
+                    origin,
+                    Some(Origin {
+                        is_transaction: true,
+                        ..
+                    })
+                )
+            {
+                // This may be a run that the audit log no longer has. Counting it would correct a counter twice.
+                rules.counters = &[];
+            }
+        }
+        let (wanted, conflict) = merge([&self.present, &after, &self.wanted].map(Option::as_ref), rules);
+        self.conflict = self.conflict.take().or(conflict);
+        (self.wanted, self.present) = (wanted, after);
+    }
+
+    /// Why the document cannot be written, after its last change.
+    pub fn conflict(&self) -> Option<Conflict> {
+        let detail = "the oplog does not explain the document; several shards may have this _id";
+        let ambiguous = self
+            .is_ambiguous
+            .then(|| Conflict::new(ConflictKind::Ambiguous, detail));
+        ambiguous.or_else(|| self.conflict.clone())
+    }
+}
+
+/// Orders the changes that one transaction made on several shards: the document leaves one before it comes to the next.
+fn in_order(steps: Vec<Step>, mut exists: bool) -> Vec<Step> {
+    if steps.len() == 1 {
+        return steps;
+    }
+    let (mut shards, mut ordered) = (BTreeMap::<u32, VecDeque<Step>>::new(), Vec::new());
+    for step in steps {
+        shards.entry(step.member).or_default().push_back(step);
+    }
+    loop {
+        let next = shards.values_mut().max_by_key(|steps| {
+            let fits = (steps.front()?.operation == Operation::Insert) != exists;
+            Some((fits, steps.iter().any(|step| step.operation == Operation::Delete)))
+        });
+        let Some(step) = next.and_then(VecDeque::pop_front) else {
+            return ordered;
+        };
+        exists = step.operation != Operation::Delete;
+        ordered.push(step);
+    }
+}

@@ -1,0 +1,339 @@
+//! The three-way merge of an undo. Pure, and on bytes: `1` and `1.0` are different values.
+//!
+//! `wanted` is a document without the selected changes. A change that is kept led from `before` to `after`, and the merge
+//! makes the same change to `wanted`. "Missing" is a value like any other.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use headwater_oplog::raw::{self, Element, kind};
+use headwater_protocol::undo::{ConflictKind, Preference};
+
+use crate::json;
+
+/// The largest whole number up to which a double has every whole number.
+const EXACT_DOUBLES: i128 = 1 << 53;
+
+/// The type and the bytes of a value.
+type Value<'a> = (u8, &'a [u8]);
+type Merged<'a> = Option<(u8, Cow<'a, [u8]>)>;
+
+/// What the caller knows beyond the three documents.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rules<'a> {
+    /// Paths at which changes are increments.
+    pub counters: &'a [String],
+    pub prefer: Option<Preference>,
+    /// Whether an earlier undo of the same changes made this one, so that reaching the wanted value is no coincidence.
+    pub is_repair: bool,
+}
+
+/// Why a document stays as it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub kind: ConflictKind,
+    pub path: Option<String>,
+    pub detail: String,
+}
+
+impl Conflict {
+    pub fn new(kind: ConflictKind, detail: impl Into<String>) -> Conflict {
+        Conflict {
+            kind,
+            path: None,
+            detail: detail.into(),
+        }
+    }
+}
+
+/// Merges `[before, after, wanted]`. Where there is a conflict the result has the wanted value, and the first one is returned.
+pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<Bytes>, Option<Conflict>) {
+    let mut merger = Merger {
+        rules,
+        path: Vec::new(),
+        conflict: None,
+    };
+    let merged = merger.value(states.map(|state| state.map(|document| (kind::DOCUMENT, &document[..]))));
+    (
+        merged.map(|(_, document)| document.into_owned().into()),
+        merger.conflict,
+    )
+}
+
+struct Merger<'a> {
+    rules: Rules<'a>,
+    path: Vec<&'a [u8]>,
+    conflict: Option<Conflict>,
+}
+
+impl<'a> Merger<'a> {
+    /// The first rule that fits decides.
+    fn value(&mut self, values: [Option<Value<'a>>; 3]) -> Merged<'a> {
+        let [before, after, wanted] = values;
+        let same = |value: Option<Value<'a>>| value.map(|(kind, bytes)| (kind, Cow::Borrowed(bytes)));
+        if after == before || after == wanted && (self.rules.is_repair || self.path.is_empty() && after.is_none()) {
+            return same(wanted);
+        }
+        if wanted == before {
+            return same(after);
+        }
+        let path = String::from_utf8_lossy(&self.path.join(&b'.')).into_owned();
+        let combined = match values {
+            [
+                Some((kind::DOCUMENT, b)),
+                Some((kind::DOCUMENT, a)),
+                Some((kind::DOCUMENT, w)),
+            ] => self.fields([b, a, w]),
+            [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => appended([b, a, w]),
+            _ if self.rules.counters.contains(&path) => counted(values),
+            _ => None,
+        };
+        match (combined, self.rules.prefer) {
+            (Some((kind, bytes)), _) => Some((kind, Cow::Owned(bytes))),
+            (None, Some(Preference::Later)) => same(after),
+            (None, Some(Preference::Earlier)) => same(wanted),
+            (None, None) => {
+                let path = (!self.path.is_empty()).then_some(path);
+                self.conflict.get_or_insert_with(|| conflict(path, values));
+                same(wanted)
+            }
+        }
+    }
+
+    /// Merges documents by field; `None` if one of them repeats a name.
+    fn fields(&mut self, documents: [&'a [u8]; 3]) -> Option<(u8, Vec<u8>)> {
+        let [before, after, wanted] = documents.map(Fields::of);
+        let (before, after, wanted) = (before?, after?, wanted?);
+        let is_reordered = !before.names_in(&after).eq(after.names_in(&before));
+        let (first, second) = if is_reordered {
+            (&after, &wanted)
+        } else {
+            (&wanted, &after)
+        };
+        let (mut seen, mut out) = (BTreeSet::new(), Vec::new());
+        for name in first
+            .names
+            .iter()
+            .chain(&second.names)
+            .chain(&before.names)
+            .filter(|name| seen.insert(**name))
+        {
+            self.path.push(name);
+            if let Some((kind, value)) = self.value([&before, &after, &wanted].map(|one| one.values.get(name).copied()))
+            {
+                raw::element(
+                    &mut out,
+                    Element {
+                        kind,
+                        name,
+                        value: &value,
+                    },
+                );
+            }
+            self.path.pop();
+        }
+        Some((kind::DOCUMENT, enclosed(&out)))
+    }
+}
+
+struct Fields<'a> {
+    names: Vec<&'a [u8]>,
+    values: BTreeMap<&'a [u8], Value<'a>>,
+}
+
+impl<'a> Fields<'a> {
+    fn of(document: &'a [u8]) -> Option<Fields<'a>> {
+        let all: Vec<Element<'a>> = raw::elements(document).collect::<Result<_, _>>().ok()?;
+        let fields = Fields {
+            names: all.iter().map(|field| field.name).collect(),
+            values: all
+                .iter()
+                .map(|field| (field.name, (field.kind, field.value)))
+                .collect(),
+        };
+        (fields.values.len() == all.len()).then_some(fields)
+    }
+
+    fn names_in(&self, other: &Fields<'a>) -> impl Iterator<Item = &&'a [u8]> {
+        self.names.iter().filter(|name| other.values.contains_key(*name))
+    }
+}
+
+/// The document or array with these elements.
+fn enclosed(elements: &[u8]) -> Vec<u8> {
+    [&(elements.len() as u32 + 5).to_le_bytes(), elements, &[0]].concat()
+}
+
+/// Positions do not identify elements, so only an append is merged, and only if it means the same for the wanted array:
+/// `$addToSet` would skip an element that it has, and `$slice` depends on its length.
+fn appended(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
+    let [before, after, wanted] =
+        arrays.map(|array| Vec::from_iter(raw::elements(array).flatten().map(|one| (one.kind, one.value))));
+    let new = after.strip_prefix(&before[..])?;
+    if wanted.len() != before.len() || !BTreeSet::from_iter(new).is_disjoint(&wanted.iter().collect()) {
+        return None;
+    }
+    let mut out = Vec::new();
+    for (index, (kind, value)) in wanted.iter().chain(new).enumerate() {
+        raw::index(&mut out, *kind, index);
+        out.extend_from_slice(value);
+    }
+    Some((kind::ARRAY, enclosed(&out)))
+}
+
+/// `wanted + after − before` in the widest of their types; `None` unless that is exact.
+fn counted(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
+    let whole = |value: Option<Value<'_>>| match value {
+        None => Some(0),
+        Some((kind::DOUBLE, bytes)) => {
+            let number = f64::from_le_bytes(bytes.try_into().ok()?);
+            (number.fract() == 0.0 && number.abs() <= EXACT_DOUBLES as f64).then_some(number as i128)
+        }
+        Some((kind, value)) => Element { kind, name: b"", value }.number().map(i128::from),
+    };
+    let [before, after, wanted] = values;
+    let sum = whole(wanted)? + whole(Some(after?))? - whole(before)?;
+    let has = |wanted| values.iter().flatten().any(|(kind, _)| *kind == wanted);
+    if has(kind::DOUBLE) {
+        (sum.abs() <= EXACT_DOUBLES).then(|| (kind::DOUBLE, (sum as f64).to_le_bytes().into()))
+    } else if has(kind::INT64) {
+        Some((kind::INT64, i64::try_from(sum).ok()?.to_le_bytes().into()))
+    } else {
+        Some((kind::INT32, i32::try_from(sum).ok()?.to_le_bytes().into()))
+    }
+}
+
+fn conflict(path: Option<String>, values: [Option<Value<'_>>; 3]) -> Conflict {
+    let kind = match (&path, values) {
+        (None, [None, ..]) => ConflictKind::InsertedAgain,
+        (None, [_, None, _]) => ConflictKind::DeletedLater,
+        (None, [.., None]) => ConflictKind::ChangedLater,
+        _ => {
+            let shown = |(kind, value)| json::brief(Element { kind, name: b"", value });
+            let [before, after, wanted] = values.map(|value| value.map_or_else(|| "missing".to_owned(), shown));
+            let detail = format!("was {wanted}, became {before}, then {after}");
+            return Conflict {
+                kind: ConflictKind::ChangedAgain,
+                path,
+                detail,
+            };
+        }
+    };
+    Conflict::new(kind, "")
+}
+
+/// `wanted` with the value that `source` has at a path. A parent that is no document in `wanted` stays as it is.
+pub(super) fn with_field_of(wanted: &[u8], source: &[u8], path: &str) -> Vec<u8> {
+    let (name, rest) = path
+        .split_once('.')
+        .map_or((path, None), |(name, rest)| (name, Some(rest)));
+    let (mut theirs, mut out) = (raw::find(source, name).ok().flatten(), Vec::new());
+    for field in raw::elements(wanted).flatten() {
+        match (field.name == name.as_bytes(), rest, field.document()) {
+            (true, None, _) => theirs
+                .take()
+                .into_iter()
+                .for_each(|theirs| raw::element(&mut out, theirs)),
+            (true, Some(rest), Some(inner)) => {
+                let source = theirs
+                    .and_then(|theirs| theirs.document())
+                    .unwrap_or(&raw::EMPTY_DOCUMENT);
+                raw::element(
+                    &mut out,
+                    Element {
+                        value: &with_field_of(inner, source, rest),
+                        ..field
+                    },
+                );
+            }
+            _ => raw::element(&mut out, field),
+        }
+    }
+    match (theirs, rest) {
+        (Some(theirs), None) => raw::element(&mut out, theirs),
+        (Some(theirs), Some(rest)) if theirs.document().is_some() && raw::find(wanted, name) == Ok(None) => {
+            let value = &with_field_of(&raw::EMPTY_DOCUMENT, theirs.value, rest);
+            if *value != raw::EMPTY_DOCUMENT {
+                raw::element(&mut out, Element { value, ..theirs });
+            }
+        }
+        _ => {}
+    }
+    enclosed(&out)
+}
+
+#[cfg(test)]
+mod tests {
+    use ConflictKind::*;
+
+    use super::*;
+
+    fn document(text: &str) -> Option<Bytes> {
+        (text != "-").then(|| headwater_query::parse_document(text).unwrap().into_bytes().into())
+    }
+
+    /// `history` has the document before the mistake, after it, and after a later change.
+    fn merged(history: &str, rules: Rules<'_>) -> Result<Option<Bytes>, ConflictKind> {
+        let states: Vec<_> = history.split(' ').map(document).collect();
+        let (merged, conflict) = merge([1, 2, 0].map(|n| states[n].as_ref()), rules);
+        conflict.map_or(Ok(merged), |conflict| Err(conflict.kind))
+    }
+
+    #[test]
+    fn a_later_change_is_kept_or_is_a_conflict() {
+        let rules = Rules {
+            counters: &["c.n".to_owned(), "n".to_owned()],
+            ..Rules::default()
+        };
+        for (history, wanted) in [
+            ("{a:1,b:1} {b:1} {b:2,c:3}", Ok("{a:1,b:2,c:3}")),
+            ("{d:{x:1,y:1}} {d:{x:2,y:1}} {d:{x:2}}", Ok("{d:{x:1}}")),
+            ("{a:1,b:1,c:1} {b:1,c:1} {c:1,b:1}", Ok("{c:1,b:1,a:1}")),
+            ("{a:1} {a:2} {a:1}", Err(ChangedAgain)),
+            ("{a:1} {a:2} {a:NumberLong(2)}", Err(ChangedAgain)),
+            ("{} {a:2} {}", Err(ChangedAgain)),
+            ("{l:[1,2]} {l:[1,9]} {l:[1,9,3]}", Ok("{l:[1,2,3]}")),
+            ("{l:[1,2]} {l:[1,9]} {l:[1,9,2]}", Err(ChangedAgain)),
+            ("{l:[1,2]} {l:[1]} {l:[1,3]}", Err(ChangedAgain)),
+            ("{l:[1,2]} {l:[1,9]} {l:[0,9]}", Err(ChangedAgain)),
+            ("{c:{n:5}} {c:{}} {c:{n:NumberLong(2)}}", Ok("{c:{n:NumberLong(7)}}")),
+            ("{n:5} {n:0} {n:0.5}", Err(ChangedAgain)),
+            ("{n:5} {n:0} {}", Err(ChangedAgain)),
+            ("{n:2147483647} {n:0} {n:1}", Err(ChangedAgain)),
+            ("{a:1} {a:2} -", Err(DeletedLater)),
+            ("{a:1} - {a:1}", Err(InsertedAgain)),
+            ("- {a:1} {a:2}", Err(ChangedLater)),
+            ("- {a:1} -", Ok("-")),
+        ] {
+            assert_eq!(merged(history, rules), wanted.map(document), "{history}");
+        }
+    }
+
+    #[test]
+    fn a_preference_decides_only_the_paths_in_conflict() {
+        for (prefer, wanted) in [
+            (Preference::Earlier, "{a:1,b:1,c:3}"),
+            (Preference::Later, "{a:3,b:1,c:3}"),
+        ] {
+            let rules = Rules {
+                prefer: Some(prefer),
+                ..Rules::default()
+            };
+            assert_eq!(merged("{a:1,b:1} {a:2,b:2} {a:3,b:2,c:3}", rules), Ok(document(wanted)));
+        }
+    }
+
+    #[test]
+    fn a_kept_field_is_taken_from_the_source() {
+        for case in [
+            ["{m:{t:1,x:1},z:1}", "{m:{t:2,x:2}}", "{m:{t:2,x:1},z:1}"],
+            ["{m:{t:1,x:1}}", "{}", "{m:{x:1}}"],
+            ["{}", "{m:{t:2,x:2}}", "{m:{t:2}}"],
+            ["{m:1}", "{m:{t:2}}", "{m:1}"],
+        ] {
+            let [wanted, source, result] = case.map(|text| document(text).unwrap());
+            assert_eq!(with_field_of(&wanted, &source, "m.t"), result, "{case:?}");
+        }
+    }
+}

@@ -1,0 +1,459 @@
+//! Works out the writes and the conflicts of an undo, from the backup alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::past::PastLine;
+use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
+use headwater_query::KeyRange;
+use headwater_restore::definitions;
+use headwater_restore::source::PointInTimeView;
+use headwater_store::blocks::Blocks;
+
+use super::catalog::{Action, CatalogPlan, Dropped, Fate};
+use super::document::Course;
+use super::merge::Conflict;
+use super::{Survey, holds_views};
+use crate::dataset::Dataset;
+use crate::journal::{Histories, Reader};
+use crate::runs::{Footprint, RunId};
+use crate::spool::{Sorted, Spool};
+use crate::writer::Writes;
+use crate::writer::graph::Graph;
+use crate::writer::plan::{Destination, Planner, Write};
+use crate::{Lines, json};
+
+/// The example is the first of so many writes that changes more than a type or the order of fields.
+const EXAMPLE_CANDIDATES: u64 = 100;
+
+/// What an undo will do.
+pub struct UndoPlan {
+    /// The selection begins after this position…
+    pub since: Ts,
+    /// …and ends with this one.
+    pub until: Ts,
+    /// The newest state that the plan knows.
+    pub end: Ts,
+    /// The counts.
+    pub view: UndoView,
+    /// What the record of its run says of it.
+    pub footprint: Footprint,
+    /// The last write of each earlier run, from a minute before the selection on.
+    pub last_writes: BTreeMap<RunId, Ts>,
+    pub(super) catalog: CatalogPlan,
+    pub(super) writes: Writes,
+    /// The UUIDs of all collections at the end, by which the source is recognised.
+    pub(super) uuids: BTreeMap<Namespace, CollectionUuid>,
+    conflicts: Sorted,
+}
+
+impl UndoPlan {
+    /// `start` must have the documents of [`Histories::names`], and in a cluster `end` those of [`CatalogPlan::names`].
+    /// `replacements` has those of [`CatalogPlan::replacements`].
+    pub async fn new(
+        survey: &mut Survey<'_>,
+        histories: &Histories,
+        catalog: CatalogPlan,
+        [start, end]: [&Dataset; 2],
+        replacements: &BTreeMap<Ts, Dataset>,
+        scratch: &Arc<dyn Blocks>,
+    ) -> Result<UndoPlan, Refusal> {
+        let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
+        let mut draft = Draft {
+            survey: &*survey,
+            view: UndoView {
+                changes: selected.clone().count() as u64,
+                sessions: survey.sessions(),
+                ..UndoView::default()
+            },
+            names: selected.map(|(event, _)| event.namespace.clone()).collect(),
+            catalog,
+            planner: Planner::new(scratch),
+            conflicts: Spool::new(scratch),
+            replaced: 0,
+            revived: 0,
+            filtered: 0,
+            expired: BTreeMap::new(),
+            has_clear_example: false,
+            replacements,
+            tied: Spool::new(scratch),
+            ties: Graph::default(),
+            transactions: BTreeMap::new(),
+            tied_conflicts: Vec::new(),
+        };
+        let (mut reader, at_start) = (histories.read(), start.names_by_uuid());
+        for (uuid, fate) in draft.catalog.fates.clone() {
+            if let Some(fate) = fate {
+                draft
+                    .collection(uuid, &fate, (start, at_start.get(&uuid).copied()), end, &mut reader)
+                    .await?;
+            }
+        }
+        if draft.view.changes == 0 {
+            let message =
+                "no change is selected; `headwater changes` takes the same options, and shows what they select";
+            return Err(Refusal::new(RefusalKind::Conflict, message));
+        }
+        let filtered = draft.filtered;
+        let mut plan = draft.finish(end, scratch).await?;
+        let findings = survey.findings(filtered);
+        plan.catalog.remarks.extend(findings.warnings);
+        plan.view.left.extend(findings.left);
+        plan.view.uncertain = findings.uncertain;
+        Ok(plan)
+    }
+
+    /// Whether carrying it out would change the source.
+    pub fn has_work(&self) -> bool {
+        self.view.write > 0 || !self.view.definitions.is_empty()
+    }
+
+    /// Sends the times, the warnings, the conflicts and the counts.
+    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+        out.send(PastLine::From(self.since.into())).await?;
+        out.send(PastLine::To(self.until.into())).await?;
+        for remark in self.catalog.remarks.iter().chain(&self.writes.remarks) {
+            out.remark(remark.clone()).await?;
+        }
+        let mut conflicts = self.conflicts.read();
+        while let Some((_, row)) = conflicts.next().await? {
+            out.send(PastLine::Conflict(
+                serde_json::from_slice(&row).map_err(Refusal::internal)?,
+            ))
+            .await?;
+        }
+        out.send(PastLine::Undo(Box::new(self.view.clone()))).await
+    }
+}
+
+struct Draft<'a> {
+    survey: &'a Survey<'a>,
+    catalog: CatalogPlan,
+    view: UndoView,
+    names: BTreeSet<Namespace>,
+    planner: Planner,
+    conflicts: Spool,
+    /// Documents that an application replaced while they were damaged.
+    replaced: u64,
+    /// Documents that return although they did not exist at the begin.
+    revived: u64,
+    /// Changes that fail only a filter.
+    filtered: u64,
+    /// Documents that a TTL index deletes again.
+    expired: BTreeMap<Namespace, u64>,
+    has_clear_example: bool,
+    replacements: &'a BTreeMap<Ts, Dataset>,
+    /// The writes for selected transactions, by whether they keep later changes. They wait until all conflicts are known.
+    tied: Spool,
+    /// Ties the documents of each selected transaction.
+    ties: Graph,
+    /// For each selected transaction its last document, and the number of its selected changes.
+    transactions: BTreeMap<(u128, i64), (u64, u64)>,
+    tied_conflicts: Vec<u64>,
+}
+
+impl Draft<'_> {
+    /// Follows the documents that have candidates, and after a drop all others too.
+    async fn collection(
+        &mut self,
+        uuid: CollectionUuid,
+        fate: &Fate,
+        (start, name): (&Dataset, Option<&Namespace>),
+        end: &Dataset,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), Refusal> {
+        let destination = self
+            .planner
+            .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
+        let (is_dropped, mut at_start) = (
+            fate.drops.iter().any(|dropped| dropped.is_selected),
+            start.by_key_of(name)?,
+        );
+        // Only the chunks show which shard's changes count, so the result is compared with what a router sees at the end.
+        let sharded = fate.known_as.as_ref().filter(|name| end.chunks(name).is_some());
+        let mut at_end = end.by_key_of(sharded)?;
+        // The documents at the begin, and then those that replaced them at each drop.
+        let mut scans = vec![name.filter(|_| is_dropped).map(|name| (start, name))];
+        scans.extend(fate.drops.iter().map(|dropped| {
+            let replacement = self.replacements.get(&dropped.at).filter(|_| dropped.is_replaced);
+            replacement.map(|dataset| (dataset, &fate.name))
+        }));
+        let scans = scans.into_iter().map(|scan| {
+            scan.map(|(dataset, name)| dataset.in_order(name, KeyRange::ALL, None))
+                .transpose()
+        });
+        let mut scans: Vec<_> = scans.collect::<Result<_, _>>()?;
+        let mut stored = vec![None::<(DocumentKey, Bytes)>; scans.len()];
+        let mut changed = reader.next_document(uuid).await?;
+        loop {
+            for (next, scan) in stored.iter_mut().zip(&mut scans) {
+                if let (None, Some(scan)) = (&next, scan) {
+                    *next = scan.next().await?.map(|((key, _), document)| (key, document));
+                }
+            }
+            let Some(key) = stored
+                .iter()
+                .flatten()
+                .map(|(key, _)| key)
+                .chain(&changed)
+                .min()
+                .cloned()
+            else {
+                return Ok(());
+            };
+            let states = stored
+                .iter_mut()
+                .map(|next| Some(next.take_if(|(next, _)| *next == key)?.1));
+            let states: Vec<Option<Bytes>> = states.collect();
+            let has_changes = changed.as_ref() == Some(&key);
+            if is_dropped || reader.may_be_selected().await? {
+                let found = match is_dropped {
+                    true => Vec::from_iter(states[0].clone()),
+                    false => at_start.get(&key).await?,
+                };
+                let mut course = Course::new(self.survey.intent, &key, &found);
+                follow(
+                    &mut course,
+                    has_changes.then_some(&mut *reader),
+                    &fate.drops,
+                    &states[1..],
+                )
+                .await?;
+                self.filtered += course.filtered;
+                if course.selected_at.is_some() {
+                    self.view.changes += course.changes;
+                    course.is_ambiguous |= sharded.is_some() && at_end.get(&key).await? != course.present.as_slice();
+                    let returns = course.present.is_none() && course.wanted.is_some();
+                    self.revived += u64::from(returns && found.is_empty());
+                    self.document(course, fate, destination).await?;
+                }
+            }
+            if has_changes {
+                changed = reader.next_document(uuid).await?;
+            }
+        }
+    }
+
+    async fn document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), Refusal> {
+        if !self.names.contains(&fate.name) {
+            self.names.insert(fate.name.clone());
+        }
+        if holds_views(&fate.name) && fate.obstacle.is_none() {
+            self.view_definition(&course);
+            return Ok(());
+        }
+        self.view.documents += 1;
+        let number = self.view.documents;
+        for (id, changes) in &course.transactions {
+            let (last, selected) = self.transactions.entry(*id).or_insert((number, 0));
+            self.ties.tie(std::mem::replace(last, number), number);
+            *selected += changes;
+        }
+        if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
+            let most = limits::WRITE_DEPENDENCIES_MAX;
+            return Err(Refusal::invalid(format!(
+                "the selected transactions changed more than {most} documents; undo shorter time ranges, the latest \
+                 first"
+            )));
+        }
+        let is_tied = !course.transactions.is_empty();
+        let obstacle = fate
+            .obstacle
+            .as_ref()
+            .map(|obstacle| Conflict::new(ConflictKind::Definition, obstacle));
+        if let Some(conflict) = obstacle.or_else(|| course.conflict()) {
+            self.tied_conflicts.extend(is_tied.then_some(number));
+            self.view.conflicts += 1;
+            return self.list(conflict.about(&fate.name, course.sample.as_deref())).await;
+        }
+        if course.present == course.wanted {
+            self.view.already_right += 1;
+            return Ok(());
+        }
+        self.replaced += u64::from(course.is_replaced);
+        if course
+            .wanted
+            .as_ref()
+            .is_some_and(|wanted| fate.expiry.is_due(wanted, self.survey.end))
+        {
+            *self.expired.entry(fate.name.clone()).or_default() += 1;
+        }
+        let write = Write {
+            number,
+            destination,
+            present: course.present,
+            wanted: course.wanted,
+        };
+        match is_tied {
+            true => self.tied.push(vec![course.is_merged.into()], write.encode()).await,
+            false => self.write(&write, course.is_merged).await,
+        }
+    }
+
+    async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), Refusal> {
+        self.view.write += 1;
+        self.view.merged += u64::from(is_merged);
+        if !self.has_clear_example && self.view.write <= EXAMPLE_CANDIDATES {
+            let states = [&write.present, &write.wanted];
+            self.has_clear_example = json::differ_in_value(states);
+            if self.has_clear_example || self.view.example.is_none() {
+                self.view.example = Some(json::example(self.planner.name(write), states));
+            }
+        }
+        self.planner.add(write).await
+    }
+
+    async fn list(&mut self, conflict: UndoConflict) -> Result<(), Refusal> {
+        self.conflicts
+            .push(Vec::new(), serde_json::to_vec(&conflict).map_err(Refusal::internal)?)
+            .await
+    }
+
+    fn view_definition(&mut self, course: &Course<'_>) {
+        let [present, wanted] = [&course.present, &course.wanted].map(|state| {
+            let view = PointInTimeView::read(&definitions::decode(state.as_ref()?).ok()?)?;
+            // The buckets of a time series are reported in its place.
+            (!view.is_of_series()).then_some(view)
+        });
+        match (present, wanted) {
+            (None, Some(view)) => self.catalog.last.push(Action::View(view)),
+            (Some(view), wanted) if wanted.as_ref() != Some(&view) => {
+                let detail = "an undo does not change an existing view; drop it, and run the undo again";
+                self.catalog.conflicts.push((view.namespace, detail.to_owned()));
+            }
+            _ => {}
+        }
+    }
+
+    async fn finish(mut self, end: &Dataset, scratch: &Arc<dyn Blocks>) -> Result<UndoPlan, Refusal> {
+        let mut held_back = BTreeSet::new();
+        self.ties.reach(self.tied_conflicts.iter().copied(), &mut held_back);
+        let tied = std::mem::replace(&mut self.tied, Spool::new(scratch)).finish();
+        let mut rows = tied.read();
+        while let Some((is_merged, row)) = rows.next().await? {
+            let write = Write::decode(row);
+            if held_back.contains(&write.number) {
+                self.view.conflicts += 1;
+                let conflict = Conflict::new(ConflictKind::SameTransaction, "");
+                self.list(conflict.about(self.planner.name(&write), Some(write.document())))
+                    .await?;
+            } else {
+                self.write(&write, is_merged[..] == [1]).await?;
+            }
+        }
+        for (name, detail) in std::mem::take(&mut self.catalog.conflicts) {
+            self.view.definition_conflicts += 1;
+            self.list(Conflict::new(ConflictKind::Definition, detail).about(&name, None))
+                .await?;
+        }
+        self.warn();
+        let mut footprint = self.survey.footprint;
+        for action in self.catalog.first.iter().chain(&self.catalog.last) {
+            footprint.add_step(action.operation(), action.namespace());
+        }
+        Ok(UndoPlan {
+            footprint,
+            last_writes: self.survey.last_writes.clone(),
+            since: self.survey.since,
+            until: self.survey.until,
+            end: end.at,
+            view: UndoView {
+                namespaces: self.names.iter().map(Namespace::to_string).collect(),
+                definitions: self
+                    .catalog
+                    .first
+                    .iter()
+                    .chain(&self.catalog.last)
+                    .map(Action::to_string)
+                    .collect(),
+                ..self.view
+            },
+            catalog: self.catalog,
+            writes: self.planner.finish(self.ties).await?,
+            uuids: end
+                .names_by_uuid()
+                .into_iter()
+                .map(|(uuid, name)| (name.clone(), uuid))
+                .collect(),
+            conflicts: self.conflicts.finish(),
+        })
+    }
+
+    fn warn(&mut self) {
+        let all = |id| self.survey.transactions.get(id).copied().unwrap_or_default();
+        let left: u64 = self
+            .transactions
+            .iter()
+            .map(|(id, (_, selected))| all(id).saturating_sub(*selected))
+            .sum();
+        for (count, what) in [
+            (
+                left,
+                "changes that share a transaction with selected ones are not selected",
+            ),
+            (
+                self.replaced,
+                "documents that were replaced later, with the damaged values still in them, are corrected too",
+            ),
+            (
+                self.revived,
+                "documents return that did not exist at --since; if the mistake inserted them, select those inserts too",
+            ),
+        ] {
+            self.catalog
+                .remarks
+                .extend((count > 0).then(|| format!("{what}: {count}")));
+        }
+        // A few would have expired without the incident too.
+        let is_in_vain =
+            self.survey.intent.selector.incident.is_some() && 2 * self.expired.values().sum::<u64>() > self.view.write;
+        let list = if is_in_vain {
+            &mut self.view.left
+        } else {
+            &mut self.catalog.remarks
+        };
+        list.extend(self.expired.iter().map(|(name, count)| {
+            format!("a TTL index of {name} deletes expired documents again within a minute: {count}")
+        }));
+    }
+}
+
+/// Takes a document through its changes, and through the drops between them. `replacements` has the document after each drop.
+pub(super) async fn follow(
+    course: &mut Course<'_>,
+    mut reader: Option<&mut Reader<'_>>,
+    drops: &[Dropped],
+    replacements: &[Option<Bytes>],
+) -> Result<(), Refusal> {
+    let mut drops = drops.iter().zip(replacements).peekable();
+    while let Some(reader) = &mut reader {
+        let steps = reader.next_commit().await?;
+        let Some(first) = steps.first() else { break };
+        while let Some((dropped, after)) = drops.next_if(|(dropped, _)| dropped.at < first.at) {
+            course.drop_at(dropped.at, dropped.is_selected, after.clone());
+        }
+        course.commit(steps)?;
+    }
+    drops.for_each(|(dropped, after)| course.drop_at(dropped.at, dropped.is_selected, after.clone()));
+    Ok(())
+}
+
+impl Conflict {
+    /// The conflict as users see it.
+    pub(super) fn about(self, name: &Namespace, document: Option<&[u8]>) -> UndoConflict {
+        UndoConflict {
+            namespace: name.to_string(),
+            id: document
+                .and_then(|document| raw::id_of(document).ok())
+                .map(json::of_value),
+            kind: self.kind,
+            path: self.path,
+            detail: self.detail,
+        }
+    }
+}

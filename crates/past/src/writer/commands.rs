@@ -1,0 +1,104 @@
+//! Turns the writes of one transaction into commands. Pure.
+
+use bson::{Bson, RawDocumentBuf, doc};
+use bytes::Bytes;
+use headwater_model::limits;
+use headwater_oplog::raw;
+use headwater_protocol::agent::Refusal;
+use headwater_restore::definitions;
+use headwater_restore::load::batch;
+use headwater_restore::load::batch::Verb;
+
+use super::plan::{Destination, Write};
+
+/// Statements of one kind, for one collection.
+pub(super) struct Command {
+    pub destination: usize,
+    pub verb: Verb,
+    pub statements: Vec<Bytes>,
+    /// The write of each statement, unless it has several.
+    pub numbers: Vec<Option<u64>>,
+    /// The number of documents that the statements must write.
+    pub documents: usize,
+    /// The bytes that it can still take.
+    room: usize,
+}
+
+/// Joins neighbouring statements of one kind, and plain updates into one statement. A router takes a change of the shard key only
+/// alone.
+pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result<Vec<Command>, Refusal> {
+    let (mut commands, mut rest) = (Vec::<Command>::new(), writes);
+    while let Some(write) = rest.first() {
+        let (destination, to, mut bytes) = (write.destination, &destinations[write.destination], 0);
+        let plain = rest.iter().take_while(|next| {
+            bytes += next.bytes();
+            next.destination == destination && bytes <= limits::WRITE_BATCH_BYTES && next.is_plain_update(destinations)
+        });
+        let joined;
+        (joined, rest) = rest.split_at(plain.count().max(1));
+        let number = (joined.len() == 1).then_some(write.number);
+        let mut add = |verb, statement: Bytes, is_alone| {
+            let size = if is_alone { usize::MAX } else { statement.len() };
+            match commands.last_mut() {
+                Some(last) if (last.destination, last.verb) == (destination, verb) && size <= last.room => {
+                    last.room -= size;
+                    last.statements.push(statement);
+                    last.numbers.push(number);
+                    last.documents += joined.len();
+                }
+                _ => commands.push(Command {
+                    destination,
+                    verb,
+                    statements: vec![statement],
+                    numbers: vec![number],
+                    documents: joined.len(),
+                    room: limits::WRITE_BATCH_BYTES.saturating_sub(size),
+                }),
+            }
+        };
+        if joined.len() > 1 {
+            let documents: Vec<&[u8]> = joined.iter().filter_map(|write| write.wanted.as_deref()).collect();
+            add(Verb::Update, batch::replacements(&documents), false);
+            continue;
+        }
+        let Some(wanted) = &write.wanted else {
+            add(Verb::Delete, batch::deletion(&query(to, write.document())?), false);
+            continue;
+        };
+        let moves = to.shard_key(write.document()) != to.shard_key(wanted);
+        match &write.present {
+            Some(present) => add(
+                Verb::Update,
+                batch::replacement(&query(to, present)?, wanted, false),
+                moves,
+            ),
+            None => add(Verb::Insert, wanted.clone(), false),
+        }
+        // Older servers fill in an empty timestamp when they insert, and a move to another shard is an insert.
+        if (moves || write.present.is_none()) && batch::has_empty_timestamp(wanted) {
+            add(
+                Verb::Update,
+                batch::replacement(&query(to, wanted)?, wanted, false),
+                false,
+            );
+        }
+    }
+    Ok(commands)
+}
+
+pub(super) fn id_of(document: &[u8]) -> Result<Bson, Refusal> {
+    raw::id_of(document).map(definitions::value).map_err(Refusal::internal)
+}
+
+/// The query that finds a document on its shard.
+fn query(to: &Destination, document: &[u8]) -> Result<RawDocumentBuf, Refusal> {
+    // Only a plain value gets the server's shortcut for `_id`, but a document could be taken for operators.
+    let mut query = match id_of(document)? {
+        id @ Bson::Document(_) => doc! { "_id": { "$eq": id } },
+        id => doc! { "_id": id },
+    };
+    if let Some(chunks) = &to.chunks {
+        query.extend(chunks.key().conditions(document).map_err(Refusal::internal)?);
+    }
+    definitions::encode(&query).map_err(Refusal::internal)
+}

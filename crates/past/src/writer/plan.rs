@@ -1,0 +1,335 @@
+//! The writes of an undo or a rewind, in an order that unique indexes accept.
+//!
+//! A server checks uniqueness after each statement, also in a transaction. So a document is written after the one that gives
+//! up its value. Documents that need each other, by a cycle of values or by a selected transaction, are one *unit*.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use headwater_model::{Namespace, limits};
+use headwater_protocol::agent::Refusal;
+use headwater_restore::load::batch::{Verb, has_empty_timestamp};
+use headwater_restore::routing::Table;
+use headwater_store::blocks::Blocks;
+
+use super::graph::Graph;
+use super::unique::UniqueIndex;
+use crate::dataset::Dataset;
+use crate::spool::{Rows, Sorted, Spool, put_part, take_part};
+
+/// A collection that is written to.
+pub(crate) struct Destination {
+    pub name: Namespace,
+    pub(super) chunks: Option<Arc<Table>>,
+    unique: Vec<UniqueIndex>,
+}
+
+impl Destination {
+    /// The collection `name`, with the indexes and chunks that the newest state has under `known_as`.
+    pub fn new(name: Namespace, present: &Dataset, known_as: Option<&Namespace>) -> Destination {
+        let indexes = known_as
+            .and_then(|name| present.definition(name))
+            .into_iter()
+            .flat_map(|found| found.indexes());
+        Destination {
+            name,
+            chunks: known_as.and_then(|name| present.chunks(name)).cloned(),
+            unique: indexes.filter_map(|spec| UniqueIndex::of(spec)).collect(),
+        }
+    }
+
+    /// The shard key of a document, if the collection is sharded.
+    pub(super) fn shard_key(&self, document: &[u8]) -> Option<Vec<u8>> {
+        self.chunks.as_ref()?.key().of_document(document).ok()
+    }
+}
+
+/// The change of one document. At least one of its two states exists.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    /// Unique within a plan.
+    pub number: u64,
+    /// The index of its [`Destination`].
+    pub destination: usize,
+    /// The document as it was seen last.
+    pub present: Option<Bytes>,
+    pub wanted: Option<Bytes>,
+}
+
+impl Write {
+    /// Either state, for its `_id`.
+    pub fn document(&self) -> &[u8] {
+        self.present.as_deref().or(self.wanted.as_deref()).unwrap_or_default()
+    }
+
+    pub(super) fn verb(&self) -> Verb {
+        match (&self.present, &self.wanted) {
+            (_, None) => Verb::Delete,
+            (None, _) => Verb::Insert,
+            _ => Verb::Update,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.present.iter().chain(&self.wanted).map(Bytes::len).sum()
+    }
+
+    pub(super) fn shard<'a>(&self, destinations: &'a [Destination]) -> Option<&'a str> {
+        destinations[self.destination]
+            .chunks
+            .as_ref()?
+            .owner(self.document())
+            .ok()?
+    }
+
+    /// The unique values that it gives up, and those that it takes.
+    fn moves(&self, destinations: &[Destination]) -> (Vec<u64>, Vec<u64>) {
+        let (mut gives, mut takes) = (Vec::new(), Vec::new());
+        for (number, index) in destinations[self.destination].unique.iter().enumerate() {
+            let values = |document| index.values((self.destination, number), document);
+            let [old, new] =
+                [&self.present, &self.wanted].map(|state| state.as_deref().map(values).unwrap_or_default());
+            gives.extend(old.difference(&new));
+            takes.extend(new.difference(&old));
+        }
+        (gives, takes)
+    }
+
+    /// Whether it is an update that needs no other write before it, in a collection where `_id` is unique.
+    pub(super) fn is_plain_update(&self, destinations: &[Destination]) -> bool {
+        self.verb() == Verb::Update
+            && destinations[self.destination].chunks.is_none()
+            && self.moves(destinations).1.is_empty()
+    }
+
+    /// Its sort key as a unit of its own. Neighbours then share a shard and a command.
+    fn key(&self, level: u64, destinations: &[Destination]) -> Vec<u8> {
+        let mut key = level.to_be_bytes().to_vec();
+        key.push(self.verb() as u8);
+        put_part(&mut key, self.shard(destinations).unwrap_or_default().as_bytes());
+        key.put_u64(self.number);
+        key
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.bytes() + 24);
+        out.put_u64(self.number);
+        out.put_u64(self.destination as u64);
+        for state in [&self.present, &self.wanted] {
+            put_part(&mut out, state.as_deref().unwrap_or_default());
+        }
+        out
+    }
+
+    pub fn decode(mut bytes: Bytes) -> Write {
+        let (number, destination) = (bytes.get_u64(), bytes.get_u64() as usize);
+        let mut state = || Some(take_part(&mut bytes)).filter(|document| !document.is_empty());
+        Write {
+            number,
+            destination,
+            present: state(),
+            wanted: state(),
+        }
+    }
+}
+
+/// Collects writes.
+pub(crate) struct Planner {
+    scratch: Arc<dyn Blocks>,
+    destinations: Vec<Destination>,
+    writes: Spool,
+    /// The write that gives up each unique value.
+    givers: BTreeMap<u64, u64>,
+}
+
+/// Writes in their order. They are in the scratch store, so a groom cannot take anything away from a writer.
+pub struct Writes {
+    pub(super) scratch: Arc<dyn Blocks>,
+    pub(super) destinations: Vec<Destination>,
+    /// The writes of a unit have one key.
+    pub(super) units: Sorted,
+    /// What the user should know about the order.
+    pub remarks: Vec<String>,
+}
+
+impl Planner {
+    pub fn new(scratch: &Arc<dyn Blocks>) -> Planner {
+        Planner {
+            scratch: scratch.clone(),
+            destinations: Vec::new(),
+            writes: Spool::new(scratch),
+            givers: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a collection, and returns its index.
+    pub fn destination(&mut self, destination: Destination) -> usize {
+        self.destinations.push(destination);
+        self.destinations.len() - 1
+    }
+
+    /// The collection of a write.
+    pub fn name(&self, write: &Write) -> &Namespace {
+        &self.destinations[write.destination].name
+    }
+
+    pub async fn add(&mut self, write: &Write) -> Result<(), Refusal> {
+        if self.givers.len() < limits::WRITE_DEPENDENCIES_MAX {
+            let (gives, _) = write.moves(&self.destinations);
+            self.givers.extend(gives.into_iter().map(|value| (value, write.number)));
+        }
+        self.writes.push(write.key(0, &self.destinations), write.encode()).await
+    }
+
+    /// Orders the writes. `needs` ties those that belong into one transaction.
+    pub async fn finish(self, mut needs: Graph) -> Result<Writes, Refusal> {
+        let Planner {
+            scratch,
+            destinations,
+            writes,
+            givers,
+        } = self;
+        let mut writes = Writes {
+            scratch,
+            destinations,
+            units: writes.finish(),
+            remarks: Vec::new(),
+        };
+        let mut rows = writes.units.read();
+        while !givers.is_empty()
+            && let Some((_, row)) = rows.next().await?
+        {
+            let write = Write::decode(row);
+            for giver in write
+                .moves(&writes.destinations)
+                .1
+                .iter()
+                .filter_map(|value| givers.get(value))
+            {
+                needs.add(write.number, *giver);
+            }
+        }
+        if needs.edges() > 0 {
+            writes.units = writes.in_units(needs).await?;
+            writes.remarks = writes.remarks().await?;
+        }
+        Ok(writes)
+    }
+}
+
+impl Writes {
+    async fn in_units(&self, needs: Graph) -> Result<Sorted, Refusal> {
+        let mut places = BTreeMap::new();
+        for (level, members) in needs.components() {
+            let unit = members.get(1).copied();
+            places.extend(members.into_iter().map(|member| (member, (level, unit))));
+        }
+        let (mut rows, mut units) = (self.units.read(), Spool::new(&self.scratch));
+        while let Some((_, row)) = rows.next().await? {
+            let write = Write::decode(row.clone());
+            let key = match places.get(&write.number).copied().unwrap_or_default() {
+                (level, None) => write.key(level, &self.destinations),
+                (level, Some(unit)) => [level, u64::MAX, unit].map(u64::to_be_bytes).concat(),
+            };
+            units.push(key, row.to_vec()).await?;
+        }
+        Ok(units.finish())
+    }
+
+    async fn remarks(&self) -> Result<Vec<String>, Refusal> {
+        let (mut rows, mut remarks, mut previous) = (self.units.read(), BTreeSet::new(), Bytes::new());
+        while let Some(Unit { key, writes, .. }) = Unit::read(&mut rows).await? {
+            if key == previous {
+                remarks.insert(
+                    "documents that belong together are too many for one transaction, and are written in several",
+                );
+            }
+            if writes.len() < sequence(writes, &self.destinations).len() {
+                remarks.insert(
+                    "unique values move in a cycle, so a transaction deletes a document and inserts it again; change streams \
+                     show that deletion",
+                );
+            }
+            previous = key;
+        }
+        Ok(remarks.into_iter().map(str::to_owned).collect())
+    }
+}
+
+/// Writes that happen together or not at all.
+pub(super) struct Unit {
+    pub key: Bytes,
+    pub writes: Vec<Write>,
+    pub tried: Tried,
+}
+
+/// What came of an insert without a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tried {
+    Never,
+    Rejected,
+    /// The reply does not tell.
+    Unknown,
+}
+
+impl Unit {
+    /// Its document, if that can be inserted without a transaction: the index on `_id` is then the compare-and-set.
+    pub fn plain_insert(&self, destinations: &[Destination]) -> Option<&Bytes> {
+        let [write] = &self.writes[..] else { return None };
+        let is_plain = self.tried == Tried::Never
+            && write.verb() == Verb::Insert
+            && destinations[write.destination].chunks.is_none();
+        let wanted = write.wanted.as_ref();
+        wanted.filter(|wanted| is_plain && !has_empty_timestamp(wanted))
+    }
+
+    /// The next unit, or as much of it as fits into a transaction.
+    pub async fn read(rows: &mut Rows<'_>) -> Result<Option<Unit>, Refusal> {
+        let Some(key) = rows.peek().await?.cloned() else {
+            return Ok(None);
+        };
+        let (mut writes, mut bytes) = (Vec::new(), 0);
+        while writes.len() < limits::WRITE_UNIT_DOCUMENTS
+            && bytes < limits::WRITE_UNIT_BYTES
+            && let Some((_, row)) = rows.next_with(&key).await?
+        {
+            bytes += row.len();
+            writes.push(Write::decode(row));
+        }
+        let tried = Tried::Never;
+        Ok(Some(Unit { key, writes, tried }))
+    }
+}
+
+/// Orders the writes of one transaction. One member of each cycle is deleted first, and inserted when its turn comes.
+pub(super) fn sequence(mut writes: Vec<Write>, destinations: &[Destination]) -> Vec<Write> {
+    let moves: Vec<_> = (0..)
+        .zip(&writes)
+        .map(|(node, write)| (node, write.moves(destinations)))
+        .collect();
+    let givers = moves
+        .iter()
+        .flat_map(|(node, (gives, _))| gives.iter().map(|value| (*value, *node)));
+    let (givers, mut needs): (BTreeMap<u64, u64>, _) = (givers.collect(), Graph::default());
+    for (node, (_, takes)) in &moves {
+        takes
+            .iter()
+            .filter_map(|value| givers.get(value))
+            .for_each(|giver| needs.add(*node, *giver));
+    }
+    let (mut freed, mut ordered) = (BTreeSet::new(), Vec::new());
+    for node in needs.reach(0..writes.len() as u64, &mut BTreeSet::new()) {
+        for giver in needs.needs(node).filter(|giver| freed.insert(*giver)) {
+            let giver = &mut writes[giver as usize];
+            ordered.push(Write {
+                present: giver.present.take(),
+                wanted: None,
+                ..*giver
+            });
+        }
+        freed.insert(node);
+        ordered.push(writes[node as usize].clone());
+    }
+    ordered
+}

@@ -1,0 +1,260 @@
+//! The commands of a writer's transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bson::{Bson, Document, RawDocumentBuf, doc};
+use bytes::Bytes;
+use headwater_model::Namespace;
+use headwater_mongo::message;
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::definitions;
+use headwater_restore::load::batch;
+use headwater_restore::load::data_collection::DataCollection;
+use headwater_restore::load::features::Features;
+use headwater_restore::load::target::{MAJORITY_WITHIN, code, error_code, is_unreadable};
+use mongodb::ClientSession;
+use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
+use mongodb::options::{Acknowledgment, ReadConcern, ReadPreference, WriteConcern};
+
+use super::commands::{Command, commands, id_of};
+use super::plan::{Destination, Write};
+use crate::live::LiveDatabase;
+use crate::runs::RunId;
+
+const WRITE_CONFLICT: i32 = 112;
+const FAILED_VALIDATION: i32 = 121;
+/// Errors of a whole command that its documents caused: a validator, a transaction too large, a duplicate key.
+const OF_DOCUMENTS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY];
+/// Errors for `bypassDocumentValidation`: the user lacks the right, or the validation level forbids it (`InvalidOptions`).
+const OF_BYPASSING: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
+
+/// Why a transaction has not committed.
+pub(super) enum Setback {
+    /// An application wrote one of its documents.
+    Contended,
+    /// The server rejected one of its documents, for this reason. Most replies also show the number of its write.
+    Rejected(String, Option<u64>),
+    /// A validator rejected a document, or the server rejected bypassing it. The next attempt differs.
+    Validated,
+    /// Another attempt may succeed, as after an election.
+    Transient(Refusal),
+    Fatal(Refusal),
+}
+
+impl From<Refusal> for Setback {
+    fn from(refusal: Refusal) -> Setback {
+        Setback::Fatal(refusal)
+    }
+}
+
+/// Live documents by destination and key. Several shards can have one key.
+pub(super) type Found = BTreeMap<(usize, DocumentKey), Vec<Bytes>>;
+
+/// The one session of a run. The oplog shows it with every write.
+pub struct Session<'a> {
+    pub(crate) live: &'a LiveDatabase,
+    driver: ClientSession,
+    /// The last `txnNumber`. The driver counts from 0 too, since its client is new and has made no other write.
+    number: i64,
+    /// The collections whose validators have rejected a document, each with whether it may be bypassed.
+    bypasses: BTreeMap<Namespace, bool>,
+    pub(crate) features: Features,
+    /// The id of the run.
+    pub run: RunId,
+}
+
+impl<'a> Session<'a> {
+    /// Starts a session; nothing is written yet.
+    pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, Refusal> {
+        let driver = async { live.target.client().await?.start_session().await }.await;
+        let driver = driver.map_err(|error| live.refusal("a session", &error))?;
+        let id = match driver.id().get("id") {
+            Some(Bson::Binary(id)) => id.bytes[..].try_into().ok().map(u128::from_be_bytes),
+            _ => None,
+        };
+        Ok(Session {
+            live,
+            run: RunId::of(id.ok_or_else(|| Refusal::internal("the session has no UUID"))?),
+            features: Features::of(&live.target.about().await.map_err(|fault| live.explained(fault))?),
+            driver,
+            number: 0,
+            bypasses: BTreeMap::new(),
+        })
+    }
+
+    pub(super) async fn begin(&mut self) -> Result<(), Setback> {
+        let concern = WriteConcern::builder()
+            .w(Acknowledgment::Majority)
+            .w_timeout(MAJORITY_WITHIN)
+            .build();
+        let begun = self
+            .driver
+            .start_transaction()
+            .read_concern(ReadConcern::snapshot())
+            .write_concern(concern);
+        let begun = begun.selection_criteria(ReadPreference::Primary.into()).await;
+        self.number += i64::from(begun.is_ok());
+        begun.map_err(|error| self.setback("a transaction", &error))
+    }
+
+    /// Inserts documents without a transaction. Returns the places of those that the server rejected; `None` if it is not known
+    /// what a majority has.
+    pub(super) async fn insert(&mut self, to: &Destination, documents: &[Bytes]) -> Option<BTreeSet<usize>> {
+        // Only a retryable write has its session in the oplog. An empty transaction takes its number from the driver, and sends
+        // nothing.
+        self.begin().await.ok()?;
+        self.abort().await;
+        let mut command = batch::insert(&self.collection(to), documents).ok()?;
+        command.append(bson::raw::cstr!("txnNumber"), self.number);
+        let database = self.driver.client().database(&to.name.db);
+        let reply = database.run_raw_command(command).session(&mut self.driver).await.ok()?;
+        let errors = reply.get_array("writeErrors").into_iter().flatten();
+        let places = errors.map(|error| {
+            let error = error.as_document()?;
+            let is_final = OF_DOCUMENTS.contains(&error.get_i32("code").ok()?);
+            Some(error.get_i32("index").ok().filter(|_| is_final)? as usize)
+        });
+        let rejected: BTreeSet<usize> = places.collect::<Option<_>>()?;
+        let is_known = written(&reply) == Some(documents.len() - rejected.len());
+        (is_known && !reply.contains_key("writeConcernError")).then_some(rejected)
+    }
+
+    fn collection(&self, to: &Destination) -> DataCollection {
+        DataCollection {
+            bypasses_validation: self.bypasses.get(&to.name) == Some(&true),
+            keeps_empty_timestamps: self.features.keeps_empty_timestamps(),
+            ..DataCollection::ordinary(to.name.clone())
+        }
+    }
+
+    /// The driver repeats a commit once. If its result is still unknown, the run stops, and the next one finds it in the oplog.
+    pub(super) async fn commit(&mut self) -> Result<(), Setback> {
+        let committed = self.driver.commit_transaction().await;
+        committed.map_err(|error| self.setback("a commit", &error))
+    }
+
+    pub(super) async fn abort(&mut self) {
+        // Usually the server has aborted it already.
+        _ = self.driver.abort_transaction().await;
+    }
+
+    /// Reads the documents of writes. It asks all shards, since an application may have changed a shard key. The collation
+    /// stays that of the collection, because only that can use the index, so the keys are compared here.
+    pub(super) async fn read(&mut self, writes: &[&Write], destinations: &[Destination]) -> Result<Found, Setback> {
+        let (mut ids, mut found) = (BTreeMap::<usize, Vec<Bson>>::new(), Found::new());
+        for write in writes {
+            ids.entry(write.destination).or_default().push(id_of(write.document())?);
+        }
+        for (destination, ids) in ids {
+            let name = &destinations[destination].name;
+            let find =
+                doc! { "find": &name.coll, "batchSize": ids.len() as i32 + 1, "filter": { "_id": { "$in": ids } } };
+            let documents = self
+                .find(&name.db, definitions::encode(&find).map_err(Refusal::internal)?)
+                .await;
+            for document in documents.map_err(|error| self.setback(&format!("reading {name}"), &error))? {
+                let key = DocumentKey::of_document(&document).map_err(Refusal::internal)?;
+                found.entry((destination, key)).or_default().push(document);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn find(&mut self, db: &str, command: RawDocumentBuf) -> Result<Vec<Bytes>, Error> {
+        let database = self.driver.client().database(db);
+        let mut cursor = database
+            .run_raw_cursor_command(command)
+            .session(&mut self.driver)
+            .await?;
+        let mut documents = Vec::new();
+        while cursor.advance(&mut self.driver).await? {
+            documents.push(Bytes::copy_from_slice(cursor.current().as_bytes()));
+        }
+        Ok(documents)
+    }
+
+    /// Sends writes in their order.
+    pub(super) async fn write(&mut self, writes: &[Write], destinations: &[Destination]) -> Result<(), Setback> {
+        for command in commands(writes, destinations)? {
+            let to = self.collection(&destinations[command.destination]);
+            let raw = batch::in_transaction(&to, command.verb, &command.statements).map_err(Refusal::internal)?;
+            let database = self.driver.client().database(&to.name.db);
+            let reply = database.run_raw_command(raw).session(&mut self.driver).await;
+            let failure = match &reply {
+                Ok(reply) => first_error(reply).and_then(|error| error.get_i32("code").ok()),
+                Err(error) => error_code(error),
+            };
+            // Documents can be older than their validator. Bypassing it needs a right of its own, so that is tried only now.
+            let bypass = match (failure, self.bypasses.get(&to.name)) {
+                (Some(FAILED_VALIDATION), None) => Some(true),
+                (Some(code), Some(true)) if OF_BYPASSING.contains(&code) => Some(false),
+                _ => None,
+            };
+            if let Some(bypass) = bypass {
+                self.bypasses.insert(to.name, bypass);
+                return Err(Setback::Validated);
+            }
+            let reply = reply.map_err(|error| match is_unreadable(&error) {
+                true => Setback::Rejected(
+                    "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
+                    None,
+                ),
+                false => self.setback(&format!("writing to {}", to.name), &error),
+            });
+            match reply.and_then(|reply| check(&reply, &command)) {
+                Err(Setback::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
+                    let fix = "a user with the right bypassDocumentValidation, as in the role dbAdmin, can write it";
+                    return Err(Setback::Rejected(format!("{reason}; {fix}"), number));
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    fn setback(&self, what: &str, error: &Error) -> Setback {
+        match error_code(error) {
+            Some(WRITE_CONFLICT) => Setback::Contended,
+            Some(code) if OF_DOCUMENTS.contains(&code) => Setback::Rejected(message::plain(&error.to_string()), None),
+            _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
+                Setback::Transient(self.live.refusal(what, error))
+            }
+            _ => Setback::Fatal(self.live.refusal(what, error)),
+        }
+    }
+}
+
+fn first_error(reply: &Document) -> Option<&Document> {
+    reply.get_array("writeErrors").ok()?.first()?.as_document()
+}
+
+fn written(reply: &Document) -> Option<usize> {
+    let count = reply.get_i32("n").map(i64::from).or_else(|_| reply.get_i64("n"));
+    count.ok()?.try_into().ok()
+}
+
+/// Requires that every statement has written its documents.
+fn check(reply: &Document, command: &Command) -> Result<(), Setback> {
+    if let Some(error) = first_error(reply) {
+        let reason = error.get_str("errmsg").unwrap_or_default().to_owned();
+        return Err(match error.get_i32("code").unwrap_or_default() {
+            WRITE_CONFLICT => Setback::Contended,
+            code::WRITES_BLOCKED => Setback::Fatal(Refusal::new(RefusalKind::Conflict, reason)),
+            code if code::PASSING.contains(&code) || code::OF_THE_PLACE.contains(&code) => {
+                Setback::Transient(Refusal::new(RefusalKind::Unavailable, reason))
+            }
+            _ => Setback::Rejected(
+                reason,
+                error
+                    .get_i32("index")
+                    .ok()
+                    .and_then(|index| *command.numbers.get(index as usize)?),
+            ),
+        });
+    }
+    match written(reply) == Some(command.documents) {
+        true => Ok(()),
+        false => Err(Setback::Rejected("the write matched no document".to_owned(), None)),
+    }
+}

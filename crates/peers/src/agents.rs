@@ -1,0 +1,198 @@
+//! The agents that this node has heard from, and the connection strings that they try for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use headwater_backup::replica_set::health;
+use headwater_cluster::State;
+use headwater_cluster::alerts::Condition;
+use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
+use headwater_model::{BackupState, DeploymentName, eviction};
+use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
+use tokio::time::Instant;
+
+use crate::sharding;
+
+/// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
+const TAKEN_UP_WITHIN_MS: i64 = 3_000;
+
+/// An agent that asked this node for orders.
+#[derive(Clone, Debug)]
+pub struct KnownAgent {
+    /// Its request, which says what it is and where it runs.
+    pub request: OrdersRequest,
+    /// When its last request arrived.
+    pub heard: Instant,
+    /// Since when it cannot find the replica set of a deployment, by this node's clock in milliseconds.
+    pub faults_since: BTreeMap<DeploymentName, i64>,
+}
+
+/// The agents that asked this node for orders.
+#[derive(Debug, Default)]
+pub struct KnownAgents {
+    /// By their ids and the scopes of their keys: an agent chooses its id, and must not replace one of other deployments.
+    agents: BTreeMap<(String, BTreeSet<DeploymentName>), KnownAgent>,
+    /// The connection strings that they shall try, by the numbers of the trials.
+    pub trials: BTreeMap<u64, SourceTrial>,
+}
+
+impl KnownAgents {
+    /// Records that an agent asked for orders.
+    pub fn record(&mut self, request: OrdersRequest, heard_ms: i64) {
+        let agents = &mut self.agents;
+        let key = (request.agent.clone(), request.scope.clone());
+        let known = agents.get(&key).map(|presence| &presence.faults_since);
+        let since = |name: &DeploymentName| known.and_then(|known| known.get(name)).copied().unwrap_or(heard_ms);
+        let faults_since = request
+            .faults
+            .iter()
+            .map(|fault| (fault.deployment.clone(), since(&fault.deployment)));
+        let presence = KnownAgent {
+            heard: Instant::now(),
+            faults_since: faults_since.collect(),
+            request,
+        };
+        // An agent whose key was replaced leaves an entry with its former scope.
+        agents.retain(|(id, _), other| *id != key.0 || is_there(other));
+        agents.insert(key, presence);
+        const REMEMBERED: usize = 256;
+        if agents.len() > REMEMBERED {
+            // Agents that have gone leave first.
+            let is_any_gone = !agents.values().all(is_there);
+            let candidates = agents.iter().filter(|(_, agent)| !is_any_gone || !is_there(agent));
+            if let Some((_, key)) = eviction::victim(candidates.map(|(key, agent)| (&key.1, (agent.heard, key)))) {
+                agents.remove(&key.clone());
+            }
+        }
+    }
+
+    /// The agent with this id whose key is for the deployment.
+    pub fn find(&self, id: &str, deployment: &DeploymentName) -> Option<&KnownAgent> {
+        let named = self
+            .agents
+            .values()
+            .filter(|agent| agent.request.agent == id && may(agent, deployment));
+        named.max_by_key(|agent| agent.heard)
+    }
+
+    /// The agents that this node has heard from. An id that several keys use has the scopes of all of them.
+    pub fn contacts(&self) -> BTreeMap<String, AgentContact> {
+        let mut contacts = BTreeMap::<String, AgentContact>::new();
+        for ((id, scope), agent) in &self.agents {
+            let (silent_ms, scope) = (agent.heard.elapsed().as_millis() as u64, scope.clone());
+            let Some(contact) = contacts.get_mut(id) else {
+                contacts.insert(id.clone(), AgentContact { silent_ms, scope });
+                continue;
+            };
+            contact.silent_ms = contact.silent_ms.min(silent_ms);
+            // The empty scope means all deployments, and sorts first.
+            if !contact.scope.is_empty() {
+                contact.scope.extend(scope);
+            }
+        }
+        contacts
+    }
+
+    /// Why agents cannot open a stream, by deployment, as the leader knows it. Deployments that it cannot judge yet are left out.
+    pub fn unopened(
+        &self,
+        state: &State,
+        leads_for: Option<Duration>,
+        now_ms: i64,
+    ) -> BTreeMap<DeploymentName, Vec<Condition>> {
+        let (faults, heard) = (self.deployment_faults(state), self.contacts());
+        let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
+        let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
+        let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
+        let judged = active.filter_map(|(name, deployment)| {
+            if let Some(reason) = self.rejected_report(state, name) {
+                return Some((name, vec![Condition::problem(BackupState::Behind, None, reason)]));
+            }
+            if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
+                let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
+                return Some((name, health::of_fault(&known.fault, since_ms).into_iter().collect()));
+            }
+            if state.sets_of(name).next().is_some() {
+                // The owners of its replica sets know whether an agent streams it.
+                return None;
+            }
+            let is_taken_up = state.leases.get(name).is_some_and(|lease| is_heard(&lease.agent));
+            let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
+            match (is_taken_up || is_new, has_led) {
+                (true, _) => Some((name, Vec::new())),
+                (false, true) => Some((name, vec![self.no_agent(name, deployment.created_ms)])),
+                (false, false) => None,
+            }
+        });
+        judged.map(|(name, conditions)| (name.clone(), conditions)).collect()
+    }
+
+    fn no_agent(&self, name: &DeploymentName, since_ms: i64) -> Condition {
+        if self.has_agent_for(name) || !self.agents.values().any(is_there) {
+            return health::no_agent("", since_ms);
+        }
+        let reason = format!(
+            "the keys of the running agents do not cover {name}: give one the key from `headwater access create \
+             agent-{name} --agent --deployment {name}`, or a key with --all-deployments"
+        );
+        Condition::new(BackupState::NoAgent, Some(since_ms), reason)
+    }
+
+    /// Why the last report of a sharded cluster, by the agent that streams it, cannot be recorded.
+    fn rejected_report(&self, state: &State, name: &DeploymentName) -> Option<String> {
+        let agent = self.find(&state.leases.get(name)?.agent, name)?;
+        let report = agent
+            .request
+            .clusters
+            .iter()
+            .find(|report| report.deployment == *name)?;
+        sharding::rejection(state, report)
+    }
+
+    fn fault_since(&self, name: &DeploymentName) -> Option<i64> {
+        let agents = &self.agents;
+        let since = agents.values().filter_map(|presence| presence.faults_since.get(name));
+        since.min().copied()
+    }
+
+    /// The faults that keep agents from finding the replica set of a deployment. If another agent has the lease of the
+    /// deployment, a fault is ignored.
+    pub fn deployment_faults(&self, state: &State) -> Vec<DeploymentFault> {
+        let streams =
+            |agent: &str, name: &DeploymentName| state.leases.get(name).is_none_or(|lease| lease.agent == agent);
+        let agents = &self.agents;
+        let faults = agents
+            .values()
+            .flat_map(|p| p.request.faults.iter().map(move |fault| (&p.request.agent, fault)));
+        faults
+            .filter(|(agent, fault)| streams(agent, &fault.deployment))
+            .map(|(_, fault)| fault.clone())
+            .collect()
+    }
+
+    /// Whether an agent runs that may work for a deployment.
+    pub fn has_agent_for(&self, deployment: &DeploymentName) -> bool {
+        self.agents
+            .values()
+            .any(|agent| is_there(agent) && may(agent, deployment))
+    }
+
+    /// The trials for an agent: those of deployments that it streams, and of those that no agent streams.
+    pub fn trials_of(&self, state: &State, agent: &str) -> Vec<SourceTrial> {
+        let is_its = |trial: &&SourceTrial| {
+            let lease = state.leases.get(&trial.deployment);
+            lease.is_none_or(|lease| {
+                lease.agent == agent || !self.find(&lease.agent, &trial.deployment).is_some_and(is_there)
+            })
+        };
+        self.trials.values().filter(is_its).cloned().collect()
+    }
+}
+
+fn may(agent: &KnownAgent, deployment: &DeploymentName) -> bool {
+    agent.request.scope.is_empty() || agent.request.scope.contains(deployment)
+}
+
+fn is_there(agent: &KnownAgent) -> bool {
+    agent.heard.elapsed().as_millis() < u128::from(AGENT_LOST_MS)
+}

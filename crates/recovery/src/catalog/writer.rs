@@ -1,0 +1,183 @@
+//! Keeps the catalog in the store up to date (`crates/store/src/catalog.rs`), so that a cluster can be recovered from the
+//! store alone.
+//!
+//! A catalog is due at the next check if anything changed that a recovery needs, and within half a minute if only
+//! recovery images changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_cluster::State;
+use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
+use headwater_model::DeploymentName;
+use headwater_node::context::NodeContext;
+use headwater_node::encryption;
+use headwater_node::history::first_store::FirstStoreHistory;
+use headwater_node::history::is_disputed;
+use headwater_store::catalog::{self, CatalogName};
+use headwater_store::objects::{Objects, Put, StoreError};
+use headwater_store::ownership;
+use tokio::time::Instant;
+
+use super::format::{Part, StoredCatalog, parted};
+
+/// How long recovery images may be newer than the catalog: a recovery finds the newest image by itself.
+const RECOVERY_IMAGES_WAIT: Duration = Duration::from_secs(30);
+
+/// What this node wrote last, while it is the leader.
+#[derive(Default)]
+pub struct WrittenCatalog {
+    history: FirstStoreHistory,
+    seen: Option<Arc<State>>,
+    written: Option<(Catalog, Instant)>,
+    sealed: BTreeMap<DeploymentName, (Vec<CatalogEntry>, Part)>,
+}
+
+impl WrittenCatalog {
+    /// Writes a marker and a catalog, as far as they are due.
+    pub async fn update(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
+        // The index is read first, so that the state is at least as new.
+        let index = ctx.control.figures().applied;
+        let state = ctx.control.state();
+        if state.cluster.is_empty() || state.recovering {
+            return Ok(());
+        }
+        if is_disputed(&state) {
+            // The store may lack the last catalog.
+            (self.written, self.seen) = (None, None);
+            return self.history.tend(ctx, false).await.map(drop);
+        }
+        let due = self.due(&state);
+        let may_write = self.history.tend(ctx, due.is_some()).await?;
+        let Some(now) = due.filter(|_| may_write) else {
+            return Ok(());
+        };
+        let sealed = self.sealed_catalog(ctx, &now).await?;
+        if write(ctx.objects.as_ref(), index, &sealed).await? {
+            tracing::debug!(index, pieces = now.pieces.len(), "the catalog is written");
+            (self.written, self.seen) = (Some((now, Instant::now())), Some(state));
+        }
+        Ok(())
+    }
+
+    /// The catalog of a state, if it is due.
+    fn due(&mut self, state: &Arc<State>) -> Option<Catalog> {
+        if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, state)) {
+            return None;
+        }
+        let now = Catalog::of(state);
+        let Some((written, when)) = &self.written else {
+            return Some(now);
+        };
+        match now.since(written) {
+            Change::None => {
+                self.seen = Some(state.clone());
+                None
+            }
+            Change::RecoveryImages => (when.elapsed() >= RECOVERY_IMAGES_WAIT).then_some(now),
+            Change::Much => Some(now),
+        }
+    }
+
+    /// The catalog with the parts of encrypted deployments sealed. If this node lacks a master key, the part that was
+    /// written last is used again.
+    async fn sealed_catalog(&mut self, ctx: &NodeContext, now: &Catalog) -> Result<StoredCatalog, StoreError> {
+        let (plain, encrypted) = parted(now);
+        self.sealed.retain(|name, _| encrypted.contains_key(name));
+        let mut sealed = BTreeMap::new();
+        for (name, (wrapped, pieces)) in encrypted {
+            let known = self.sealed.get(&name);
+            let same = known.filter(|(of, part)| *of == pieces && part.key == wrapped);
+            let part = match same {
+                Some((_, part)) => Some(part.clone()),
+                None => match encryption::open(ctx, &name, &wrapped).await {
+                    Ok(key) => {
+                        let part = Part::seal(&name, &wrapped, &key, ctx.host.entropy.as_ref(), &pieces)?;
+                        self.sealed.insert(name.clone(), (pieces, part.clone()));
+                        Some(part)
+                    }
+                    Err(error) => {
+                        tracing::warn!(deployment = %name, %error, "the catalog keeps its previous entry for a deployment");
+                        match known {
+                            Some((_, part)) => Some(part.clone()),
+                            None => newest_part(ctx, &name).await?,
+                        }
+                    }
+                },
+            };
+            sealed.extend(part.map(|part| (name, part)));
+        }
+        Ok(StoredCatalog { plain, sealed })
+    }
+}
+
+/// The part of an encrypted deployment in the newest catalog of the store.
+async fn newest_part(ctx: &NodeContext, name: &DeploymentName) -> Result<Option<Part>, StoreError> {
+    let objects = ctx.objects.as_ref();
+    for catalog in catalog::list(objects).await? {
+        match catalog::read::<StoredCatalog>(objects, catalog).await {
+            Ok(mut there) => return Ok(there.sealed.remove(name)),
+            Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// Writes a catalog; returns whether the store now has these contents.
+async fn write(objects: &dyn Objects, index: u64, now: &StoredCatalog) -> Result<bool, StoreError> {
+    let own = &now.plain.cluster;
+    // After a recovery the store belongs to another cluster, and this one must not write to it any more. A missing claim is
+    // left to the store guard, which also verifies what else is missing.
+    if ownership::owner(objects).await?.as_ref() != Some(own) {
+        return Ok(false);
+    }
+    let name = CatalogName {
+        recoveries: now.plain.recoveries,
+        index,
+    };
+    match catalog::write(objects, name, now).await? {
+        Put::Created => Ok(true),
+        // Written by a former leader, or by this one without getting the answer. It may have more than this node knows yet.
+        Put::Exists => match catalog::read::<StoredCatalog>(objects, name).await {
+            Ok(there) => Ok(now.plain.since(&there.plain) == Change::None && now.sealed == there.sealed),
+            Err(StoreError::Damaged { .. }) => Ok(false),
+            Err(error) => Err(error),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_store::backend::memory::MemoryObjects;
+
+    use super::*;
+
+    fn of_cluster(cluster: &str) -> StoredCatalog {
+        StoredCatalog {
+            plain: Catalog {
+                cluster: cluster.to_owned(),
+                ..Catalog::default()
+            },
+            sealed: BTreeMap::new(),
+        }
+    }
+
+    #[tokio::test]
+    async fn no_catalog_is_written_without_the_claim() {
+        let (objects, own) = (MemoryObjects::default(), of_cluster("a"));
+        ownership::write_owner(&objects, "a").await.unwrap();
+        assert!(write(&objects, 1, &own).await.unwrap());
+        objects.delete(ownership::KEY).await.unwrap();
+        assert!(!write(&objects, 2, &own).await.unwrap());
+        let owner = ownership::owner(&objects).await.unwrap();
+        assert_eq!(
+            owner, None,
+            "the store guard would not notice that something deletes objects"
+        );
+        let unmounted = MemoryObjects::default();
+        assert!(!write(&unmounted, 3, &own).await.unwrap());
+        assert!(unmounted.contents().is_empty(), "it would prove that the place is ours");
+    }
+}

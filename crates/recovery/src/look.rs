@@ -1,0 +1,321 @@
+//! Reads what a store says about the lost cluster. It decides nothing. An error of the store ends it; damage is
+//! recorded as a finding.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::blocks::{epoch_of, reference};
+use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories};
+use headwater_cluster::codec::Version;
+use headwater_cluster::{ImageRef, Level};
+use headwater_head::{Image, LostRange};
+use headwater_host::Host;
+use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
+use headwater_store::catalog::{self, CatalogName};
+use headwater_store::images::ImageStore;
+use headwater_store::objects::{Objects, Part, StoreError};
+use headwater_store::oplog_store::{OplogStore, Walked, slices_from};
+use headwater_store::repository::prefix;
+use headwater_store::sealed::{Keyring, SealedObjects, record};
+use headwater_store::{markers, ownership, release};
+use tokio::time::Instant;
+
+use crate::catalog::format::StoredCatalog;
+
+/// How often to check whether the store changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The contents of a store. Deployments are named by their directories.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreContents {
+    /// The cluster that has claimed the store.
+    pub claimed: Option<String>,
+    /// The catalogs from the newest to the first that is whole; damaged ones with the reason.
+    pub catalogs: Vec<(CatalogName, Result<Catalog, String>)>,
+    /// The data keys of encrypted deployments.
+    pub keys: BTreeMap<DeploymentName, WrappedKey>,
+    /// The replica sets that have any object in the store.
+    pub sets: BTreeMap<ReplicaSetId, FoundReplicaSet>,
+}
+
+/// What the store has of one replica set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FoundReplicaSet {
+    /// The highest epoch in the names of fences and images.
+    pub epoch: Epoch,
+    /// Its incarnations.
+    pub incarnations: BTreeMap<Incarnation, FoundIncarnation>,
+}
+
+/// What the store has of one incarnation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FoundIncarnation {
+    /// The images by name; damaged ones with the reason.
+    pub images: BTreeMap<String, Result<FoundImage, String>>,
+    /// The stored oplog is a chain without a gap after the first position, up to the second.
+    pub oplog: Option<(Optime, Optime)>,
+    /// Stretches that were removed in between, because neither a hold nor the point-in-time window needed them.
+    pub oplog_gaps: Vec<(Optime, Optime)>,
+    /// Why the oplog cannot be read, or not beyond that range.
+    pub oplog_fault: Option<String>,
+    /// The documents that images lack, by the name of the image. Only [`super::check_store`] finds them.
+    pub lost: BTreeMap<String, Vec<LostRange>>,
+    /// The objects of the oplog that are missing or damaged, found in the same way.
+    pub broken: Vec<Walked>,
+}
+
+/// The contents of an image's manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundImage {
+    /// The reference that the control state would have.
+    pub image: ImageRef,
+    /// The position from which on images of this incarnation are consistent. If `None`, the image must not be restored.
+    pub consistent_from: Option<Optime>,
+    /// The server version of the source.
+    pub source_version: String,
+}
+
+/// Reads everything but blocks and oplog entries, of all deployments or `only` of one. Objects with unknown names are
+/// ignored. Fails with [`StoreError::Locked`] if the keyring lacks the master key of such a deployment.
+pub async fn scan_store(
+    host: &Host,
+    objects: &Arc<dyn Objects>,
+    keyring: &Keyring,
+    only: Option<&DeploymentName>,
+) -> Result<StoreContents, StoreError> {
+    release::check(objects.as_ref(), Level::OWN.0, &Version::OWN.to_string()).await?;
+    let mut found = StoreContents {
+        claimed: separate_damage(ownership::owner(objects.as_ref()).await)?
+            .ok()
+            .flatten(),
+        ..StoreContents::default()
+    };
+    for name in catalog::list(objects.as_ref()).await? {
+        let read = match separate_damage(catalog::read::<StoredCatalog>(objects.as_ref(), name).await)? {
+            Ok(stored) => opened(objects.as_ref(), keyring, limited(stored, only)).await?,
+            Err(fault) => Err(fault),
+        };
+        let whole = read.is_ok();
+        found.catalogs.push((name, read));
+        if whole {
+            break;
+        }
+    }
+    let catalog = found.catalogs.last().and_then(|(_, read)| read.as_ref().ok());
+    let pieces = catalog.map_or(&[][..], |catalog| &catalog.pieces);
+    let folder = only.map_or_else(
+        || "rs/".to_owned(),
+        |name| format!("rs/{}/", Directories::of(pieces).directory(name)),
+    );
+    for object in objects.list_part(&folder, Part::WithoutSlices).await? {
+        record_object(&mut found.sets, &object.key);
+    }
+    for piece in pieces {
+        if let CatalogEntry::Erasing { directory, .. } = piece {
+            found.sets.retain(|set, _| set.deployment() != directory);
+        }
+    }
+    let deployments: BTreeSet<DeploymentName> = found.sets.keys().map(|set| set.deployment().clone()).collect();
+    for name in deployments {
+        let key = key_of(objects.as_ref(), &found, &name).await?;
+        found.keys.extend(key.map(|wrapped| (name, wrapped)));
+    }
+    for (set, there) in &mut found.sets {
+        let objects = &objects_of(host, objects, keyring, &found.keys, set).await?;
+        for (incarnation, contents) in &mut there.incarnations {
+            fill(objects, set, *incarnation, contents).await?;
+        }
+        let images = there.incarnations.values().flat_map(|contents| contents.images.keys());
+        let epochs = images.filter_map(|name| epoch_of(name));
+        there.epoch = epochs.fold(there.epoch, Epoch::max);
+    }
+    Ok(found)
+}
+
+/// The objects of a replica set, decrypted if its deployment has one of these keys.
+pub(super) async fn objects_of(
+    host: &Host,
+    objects: &Arc<dyn Objects>,
+    keyring: &Keyring,
+    keys: &BTreeMap<DeploymentName, WrappedKey>,
+    set: &ReplicaSetId,
+) -> Result<Arc<dyn Objects>, StoreError> {
+    let Some(wrapped) = keys.get(set.deployment()) else {
+        return Ok(objects.clone());
+    };
+    let key = keyring.open(set.deployment(), wrapped).await?;
+    Ok(Arc::new(SealedObjects::new(objects.clone(), key, host.entropy.clone())))
+}
+
+/// A catalog without the other deployments.
+fn limited(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCatalog {
+    if let Some(only) = only {
+        let only = &Directories::of(&stored.plain.pieces).directory(only).clone();
+        stored
+            .plain
+            .pieces
+            .retain(|piece| piece.deployment().is_none_or(|name| name == only));
+        stored.sealed.retain(|name, _| name == only);
+    }
+    stored
+}
+
+/// Decrypts a catalog; the inner error says what is wrong with it.
+async fn opened(
+    objects: &dyn Objects,
+    keyring: &Keyring,
+    stored: StoredCatalog,
+) -> Result<Result<Catalog, String>, StoreError> {
+    let mut whole = stored.plain;
+    for (name, part) in stored.sealed {
+        let written = separate_damage(record::read(objects, &name).await)?.unwrap_or_default();
+        let key = keyring.open(&name, &newest_wrapping(part.key.clone(), written)).await?;
+        match part.open(&name, &key) {
+            Ok(pieces) => whole.pieces.extend(pieces),
+            Err(fault) => return Ok(Err(format!("its entry for {name}: {fault}"))),
+        }
+    }
+    Ok(Ok(whole))
+}
+
+/// The newest wrapping of a data key.
+fn newest_wrapping(key: WrappedKey, written: Vec<WrappedKey>) -> WrappedKey {
+    let mut newer = written.into_iter();
+    newer
+        .find(|w| w.key == key.key && w.revision > key.revision)
+        .unwrap_or(key)
+}
+
+/// The data key of a deployment: the one that the catalog names, in its newest wrapping. Without a catalog, the one in the store.
+async fn key_of(
+    objects: &dyn Objects,
+    found: &StoreContents,
+    name: &DeploymentName,
+) -> Result<Option<WrappedKey>, StoreError> {
+    let catalog = found.catalogs.last().and_then(|(_, read)| read.as_ref().ok());
+    let named = catalog.and_then(|catalog| {
+        catalog.pieces.iter().find_map(|piece| match piece {
+            CatalogEntry::Deployment { name: of, deployment } if of == name => Some(deployment.key.clone()),
+            _ => None,
+        })
+    });
+    let mut written = separate_damage(record::read(objects, name).await)?.unwrap_or_default();
+    Ok(match named {
+        None => written.pop(),
+        Some(None) => None,
+        Some(Some(key)) => Some(newest_wrapping(key, written)),
+    })
+}
+
+/// Separates damage from errors: a damaged or missing object is a finding, anything else is an error.
+pub(super) fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T, String>, StoreError> {
+    match read {
+        Ok(value) => Ok(Ok(value)),
+        Err(error @ (StoreError::Damaged { .. } | StoreError::NotFound(_))) => Ok(Err(error.to_string())),
+        Err(error) => Err(error),
+    }
+}
+
+/// Records what the name of an object shows.
+fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) {
+    let mut parts = key.split('/');
+    let (Some("rs"), Some(deployment), Some(set), Some(kind), Some(name)) =
+        (parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
+    else {
+        return;
+    };
+    let Ok(id) = format!("{deployment}/{set}").parse::<ReplicaSetId>() else {
+        return;
+    };
+    let there = sets.entry(id).or_default();
+    let number = u64::from_str_radix(name, 16).ok();
+    match (kind, number) {
+        ("fence", Some(epoch)) => there.epoch = there.epoch.max(Epoch(epoch)),
+        ("images" | "oplog" | "sync", Some(incarnation)) => {
+            let contents = there.incarnations.entry(Incarnation(incarnation)).or_default();
+            if let ("images", Some(image)) = (kind, parts.next()) {
+                contents
+                    .images
+                    .insert(image.to_owned(), Err("it was not read".to_owned()));
+            }
+        }
+        _ => {}
+    }
+}
+
+async fn fill(
+    objects: &Arc<dyn Objects>,
+    set: &ReplicaSetId,
+    incarnation: Incarnation,
+    contents: &mut FoundIncarnation,
+) -> Result<(), StoreError> {
+    let images = ImageStore::new(objects.clone(), &prefix(set), set, incarnation, None);
+    for (name, image) in &mut contents.images {
+        *image = match separate_damage(images.get(name).await)? {
+            Ok(manifest) => described(name, &manifest),
+            Err(fault) => Err(fault),
+        };
+    }
+    let oplog = OplogStore::open(objects.clone(), &prefix(set), set, incarnation).await;
+    match separate_damage(oplog)? {
+        Ok(oplog) => {
+            (contents.oplog, contents.oplog_gaps) = (oplog.range(), oplog.gaps());
+            contents.oplog_fault = oplog.broken_end();
+        }
+        Err(fault) => contents.oplog_fault = Some(fault),
+    }
+    Ok(())
+}
+
+fn described(name: &str, manifest: &[u8]) -> Result<FoundImage, String> {
+    let image = Image::decode(manifest).map_err(|e| e.to_string())?;
+    Ok(FoundImage {
+        image: reference(name.to_owned(), &image),
+        consistent_from: image.consistent_from,
+        source_version: image.source_version,
+    })
+}
+
+/// Watches the store for `patience`, and returns the first object that another process writes meanwhile: then the
+/// cluster still runs. It knocks, so that a leader that has nothing to store writes too.
+pub async fn detect_running_cluster(
+    objects: &dyn Objects,
+    found: &StoreContents,
+    token: u64,
+    patience: Duration,
+) -> Result<Option<String>, StoreError> {
+    let end = Instant::now() + patience;
+    let before = &volatile_objects(objects, found).await?;
+    let watch = |delay: Duration| async move {
+        let end = end + if patience.is_zero() { patience } else { delay };
+        while Instant::now() < end {
+            tokio::time::sleep(POLL_INTERVAL.min(end - Instant::now())).await;
+            if let Some(new) = volatile_objects(objects, found).await?.difference(before).next() {
+                return Ok(Some(new.clone()));
+            }
+        }
+        Ok(None)
+    };
+    markers::while_knocking(objects, token, watch).await
+}
+
+/// The names of the objects that a running cluster writes all the time.
+async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Result<BTreeSet<String>, StoreError> {
+    let mut folders = vec![catalog::FOLDER.to_owned(), markers::FOLDER.to_owned()];
+    let mut listed = Vec::new();
+    for (set, there) in &found.sets {
+        folders.push(format!("{}fence/", prefix(set)));
+        if let Some((newest, contents)) = there.incarnations.last_key_value() {
+            let [images, sync, oplog] =
+                ["images", "sync", "oplog"].map(|kind| format!("{}{kind}/{:016x}/", prefix(set), newest.0));
+            folders.extend([images, sync]);
+            let start = slices_from(&oplog, contents.oplog.map_or(0, |(_, tip)| tip.ts.seconds()));
+            listed.extend(objects.list_part(&oplog, Part::After(&start)).await?);
+        }
+    }
+    for folder in folders {
+        listed.extend(objects.list(&folder).await?);
+    }
+    Ok(listed.into_iter().map(|object| object.key).collect())
+}

@@ -1,0 +1,175 @@
+//! Restores that are streamed to the client that asked for them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::channel::mpsc;
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::command::RestoreProgress;
+use headwater_cluster::restores::end_time;
+use headwater_cluster::{Command, Restore, RestoreState as State};
+use headwater_node::submit::submit;
+use headwater_protocol::admin::Destination;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::dump;
+use headwater_restore::reconcile::{Written, reconcile};
+use headwater_restore::skipping::Skipped;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::dbpath;
+use super::kept::{StoredRequest, kept_lists, stored_request};
+use super::open::source_of;
+use super::plan::plan_kept_at;
+use super::request::selection;
+use crate::pipe::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
+
+/// How many pieces of an archive may wait for a slow reader.
+const ARCHIVE_CHUNKS: usize = 4;
+/// How often the progress of a reader is reported to the control state.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How long to retry the report of the end while there is no quorum. The reader waits a minute for it.
+const REPORT_END_FOR: Duration = Duration::from_secs(50);
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Streams the archive of a restore. If it cannot be completed, the stream ends with an error.
+pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Result<ArchiveStream, Refusal> {
+    let kept = stored_request(id, restore)?;
+    if !kept.request.to.is_streamed() {
+        return Err(Refusal::new(
+            RefusalKind::Conflict,
+            format!("restore {id} goes to a server, not to an archive"),
+        ));
+    }
+    selection(&kept.request)?;
+    if !kept.whole {
+        // A restore that is impossible is refused before the stream begins.
+        plan_kept_at(set, &kept.request.at, Some(restore)).await?;
+    }
+    let (writer, stream) = pipe(ARCHIVE_CHUNKS);
+    let (set, restore) = (set.clone(), restore.clone());
+    set.ctx.host.clone().spawn(async move {
+        let skipped = Skipped::default();
+        let written = write_archive(&set, id, &restore, (&kept, &skipped), &writer).await;
+        let (outcome, to_interrupt) = match written {
+            Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
+            Err(refused) => (Err(refused), Some(writer)),
+        };
+        let (state, step, error) = match &outcome {
+            Ok(_) => (State::Finished, "finished", None),
+            Err(refused) => (State::Failed, "documents", Some(refused.message.clone())),
+        };
+        let lost = skipped.lines();
+        for line in &lost {
+            tracing::warn!(restore = id, "{line}");
+        }
+        let (left_out, remarks) = outcome.clone().unwrap_or_default();
+        let (left_out, remarks) = kept_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
+        let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
+        let reported = record_end(&set, id, |progress| {
+            progress.ended_ms = ended_ms;
+            (progress.state, progress.step, progress.error) = (state, step.to_owned(), error.clone());
+            progress.remarks.clone_from(&remarks);
+            progress.left_out.clone_from(&left_out);
+        });
+        if let Err(refused) = reported.await {
+            tracing::warn!(restore = id, error = %refused.message, "the end of an archive could not be recorded");
+        }
+        // Only after the end is reported: a reader whose stream is interrupted asks at once for the reason.
+        if let (Some(writer), Err(refused)) = (to_interrupt, outcome) {
+            tracing::trace!(target: "mark", "restore: an archive was interrupted");
+            writer.fail(refused).await;
+        }
+        headwater_backup::replica_set::scratch::remove_scratch(&set.ctx, id).await;
+    });
+    Ok(stream)
+}
+
+/// Writes the archive; returns the definitions that it leaves out, and the remarks for the user.
+async fn write_archive(
+    set: &Arc<ReplicaSetContext>,
+    id: u64,
+    restore: &Restore,
+    (kept, skipped): (&StoredRequest, &Skipped),
+    out: &ArchiveWriter,
+) -> Result<(Vec<String>, Vec<String>), Refusal> {
+    let (left_out, remarks) = if let Destination::Dbpath(topology) = &kept.request.to {
+        let (sender, frames) = mpsc::channel(1);
+        let made = dbpath::send(set, (id, restore), (kept, topology), skipped, sender);
+        futures::future::try_join(made, forward(set, id, dbpath::with_pauses(frames).map(Ok), out))
+            .await?
+            .0
+    } else {
+        let opened = source_of(set, id, restore, skipped).boxed().await?;
+        let (chosen, written) = (
+            Arc::new(opened.chosen.clone()),
+            Arc::new(Mutex::new(Written::default())),
+        );
+        let chunks = dump::archive(opened.source.clone(), chosen.clone(), &opened.version, written.clone());
+        forward(set, id, chunks.map_err(Refusal::internal), out).await?;
+        let left_out = reconcile(&chosen, &written.lock(), Vec::new());
+        (left_out, [opened.counts().await?, chosen.remarks.clone()].concat())
+    };
+    Ok((left_out, [skipped.warnings(), remarks].concat()))
+}
+
+/// Passes chunks to the reader, and reports the progress.
+async fn forward(
+    set: &ReplicaSetContext,
+    id: u64,
+    chunks: impl Stream<Item = Result<Bytes, Refusal>>,
+    out: &ArchiveWriter,
+) -> Result<(), Refusal> {
+    let mut chunks = std::pin::pin!(chunks);
+    let (mut read, mut reported) = (0, Instant::now());
+    while let Some(chunk) = chunks.try_next().await? {
+        read += chunk.len() as u64;
+        out.write(chunk).await.map_err(reader_closed)?;
+        if reported.elapsed() >= REPORT_INTERVAL {
+            reported = Instant::now();
+            // A failure does no harm, since the next report says the same and more.
+            _ = update_progress(set, id, |progress| progress.done_bytes = read).await;
+        }
+    }
+    Ok(())
+}
+
+fn reader_closed(_: ReaderClosed) -> Refusal {
+    Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end")
+}
+
+async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreProgress)) -> Result<(), Refusal> {
+    let since = Instant::now();
+    loop {
+        match update_progress(set, id, &end).await {
+            Err(refused) if refused.kind != RefusalKind::NotFound && since.elapsed() < REPORT_END_FOR => {}
+            reported => return reported,
+        }
+        tokio::time::sleep(REPORT_RETRY_DELAY).await;
+    }
+}
+
+async fn update_progress(
+    set: &ReplicaSetContext,
+    id: u64,
+    change: impl Fn(&mut RestoreProgress),
+) -> Result<(), Refusal> {
+    // With the epoch of the present owner: the replica set may have moved to another node since the archive was begun.
+    let control = set.ctx.control.state();
+    let Some(record) = control.replica_sets.get(&set.id) else {
+        return Ok(());
+    };
+    let Some(restore) = control.restores.get(&id).filter(|r| r.state == State::Running) else {
+        return Ok(());
+    };
+    let mut progress = restore.progress();
+    change(&mut progress);
+    let command = Command::UpdateRestore {
+        id,
+        epoch: record.epoch,
+        progress,
+    };
+    submit(&set.ctx.control, command).await.map(drop)
+}

@@ -1,0 +1,326 @@
+//! The catalog of a sharded cluster at one cluster time: [`resolve`] reads what the rules of
+//! [`headwater_restore::routing::catalog`] need. Restores and readers of the past differ only in their [`Opener`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
+use headwater_protocol::admin::At;
+use headwater_protocol::agent::Refusal;
+use headwater_restore::materialize::PointInTimeData;
+use headwater_restore::plan::Plan;
+use headwater_restore::routing::Routing;
+use headwater_restore::routing::catalog::{Catalog, Part, Resolved, bindings, deleted_rows};
+use headwater_restore::routing::history::Step;
+use headwater_restore::routing::operations::Operation;
+use headwater_restore::source::Source;
+
+use super::history::{History, steps};
+use super::materialize::definitions_at;
+use super::members::{Members, concurrently, refused};
+use super::plan::plan_at;
+use super::refusals::instant;
+
+/// What is read of a member.
+#[derive(Clone, Copy)]
+pub enum Need<'a> {
+    /// The routing tables and the accounts of the config servers.
+    Config,
+    /// A shard at the instant.
+    Shard(&'a str, &'a Routing),
+    /// These collections of a shard, before the instant.
+    Earlier(&'a str, &'a BTreeSet<CollectionUuid>),
+}
+
+/// Opens members with as many documents as the caller reads.
+#[async_trait]
+pub trait Opener: Sync {
+    /// A member at one position.
+    type Data: Source + ?Sized + 'static;
+
+    /// The image and the oplog for the instant.
+    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+        plan_at(set, at).await
+    }
+
+    /// Opens as much of a member as is needed.
+    async fn open(&self, set: &Arc<ReplicaSetContext>, plan: &Plan, need: Need<'_>)
+    -> Result<Arc<Self::Data>, Refusal>;
+}
+
+/// A cluster at one cluster time.
+pub struct Instant<D: ?Sized> {
+    /// Its collections and their chunks.
+    pub catalog: Catalog<D>,
+    /// The instant by which the plans can be made again.
+    pub at: At,
+    /// Each replica set with the oldest image that is read of it, the config servers first.
+    pub plans: Vec<(Arc<ReplicaSetContext>, Plan)>,
+}
+
+struct Shard<'a, D: ?Sized> {
+    name: String,
+    set: &'a Arc<ReplicaSetContext>,
+    plan: Plan,
+    data: Arc<D>,
+    operations: Vec<Operation>,
+}
+
+impl<'a, D: Source + ?Sized> Shard<'a, D> {
+    async fn open<O: Opener<Data = D>>(
+        opener: &O,
+        (name, set): (&str, &'a Arc<ReplicaSetContext>),
+        (routing, at): (&Routing, &At),
+        (config, of_config): (&ReplicaSetId, &Plan),
+    ) -> Result<Self, Refusal> {
+        // Config servers that are a shard too have their plan already.
+        let plan = if set.id == *config {
+            of_config.clone()
+        } else {
+            opener.plan(set, at).await?
+        };
+        let data = opener.open(set, &plan, Need::Shard(name, routing)).await?;
+        Ok(Shard {
+            name: name.to_owned(),
+            operations: Operation::needing_history(&*data).await?,
+            set,
+            plan,
+            data,
+        })
+    }
+}
+
+type Histories = BTreeMap<ReplicaSetId, History>;
+
+/// Resolves the catalog of a snapshot or a position. Incomplete collections are marked; see [`reject_incomplete`].
+pub async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -> Result<Instant<O::Data>, Refusal> {
+    let of_config = opener.plan(&members.config, at).await?;
+    let config = opener.open(&members.config, &of_config, Need::Config).await?;
+    let mut routing = Routing::read(&*config).await?;
+    let (until, mut opening) = (of_config.until, Vec::new());
+    for (name, set) in routing.shards() {
+        let shard = Shard::open(
+            opener,
+            (name, members.behind(name, set)?),
+            (&routing, at),
+            (&members.config.id, &of_config),
+        );
+        opening.push(shard.boxed());
+    }
+    let shards = concurrently(opening).await?;
+    let others = shards.iter().filter(|shard| shard.set.id != members.config.id);
+    let mut plans = vec![(members.config.clone(), of_config)];
+    plans.extend(others.map(|shard| (shard.set.clone(), shard.plan.clone())));
+    let (mut histories, mut begun, mut unknown) = (Histories::new(), Vec::new(), Vec::new());
+    if shards.iter().any(|shard| !shard.operations.is_empty()) {
+        let reading = Vec::from_iter(plans.iter().map(|(set, plan)| History::of(set, plan).boxed()));
+        histories.extend(
+            plans
+                .iter()
+                .map(|(set, _)| set.id.clone())
+                .zip(concurrently(reading).await?),
+        );
+    }
+    for shard in &shards {
+        for operation in &shard.operations {
+            match go_back_for(operation, &shard.set.id, &members.config.id, &mut histories).await? {
+                Some(begin) => begun.push((operation.clone(), begin)),
+                None => unknown.push(operation),
+            }
+        }
+    }
+    let mut held = BTreeMap::new();
+    for shard in &shards {
+        let own = begun
+            .iter()
+            .filter(|(operation, _)| shard.operations.contains(operation));
+        let Some((since, history)) = own
+            .map(|(_, since)| *since)
+            .min()
+            .zip(histories.get(&members.config.id))
+        else {
+            continue;
+        };
+        let local = (&*shard.name, &shard.data.collections()[..], steps_of(shard, &histories));
+        for (name, before) in deleted_rows(&routing, local, &history.steps, since) {
+            let earlier = opener
+                .open(&members.config, &history.plan(before), Need::Config)
+                .await?;
+            if routing.hold(&name, &Routing::read(&*earlier).await?) {
+                held.insert(name, earlier);
+            }
+        }
+    }
+    let mut local = Vec::new();
+    for shard in &shards {
+        local.extend(parts(shard, &routing, (&histories, &begun), opener).await?);
+    }
+    let mut catalog = Catalog {
+        collections: Catalog::resolve(&routing, local),
+        shards: shards.iter().map(|one| (one.name.clone(), one.data.clone())).collect(),
+        config,
+        routing,
+        held,
+        doubts: Vec::new(),
+    };
+    unknown
+        .into_iter()
+        .for_each(|operation| catalog.lacks_history_of(operation));
+    let mut at = at.clone();
+    for (set, plan) in plans.iter_mut().filter(|_| !begun.is_empty()) {
+        let earlier = histories.get(&set.id).map(|history| history.plan(plan.until));
+        if let Some(earlier) = earlier.filter(|earlier| earlier.base != plan.base) {
+            (*plan, at) = (earlier, At::Position(until.into()));
+        }
+    }
+    Ok(Instant { catalog, at, plans })
+}
+
+/// Takes all histories back to the begin of an operation. `None` if that of its coordinator or of the config servers does not
+/// reach it; what another shard lacks shows as a missing part.
+async fn go_back_for(
+    operation: &Operation,
+    coordinator: &ReplicaSetId,
+    config: &ReplicaSetId,
+    histories: &mut Histories,
+) -> Result<Option<Ts>, Refusal> {
+    let Some(own) = histories.get_mut(coordinator) else {
+        return Ok(None);
+    };
+    let Some(begin) = own.begin_of(operation).await? else {
+        return Ok(None);
+    };
+    let mut is_known = true;
+    for (id, history) in histories {
+        is_known &= history.reach(begin).await? || id != config;
+    }
+    Ok(is_known.then_some(begin))
+}
+
+fn steps_of<'a, D: ?Sized>(shard: &Shard<'_, D>, histories: &'a Histories) -> &'a [Step] {
+    histories.get(&shard.set.id).map_or(&[], |history| &history.steps)
+}
+
+/// The collections of a shard without the steps that are ahead.
+async fn parts<O: Opener>(
+    shard: &Shard<'_, O::Data>,
+    routing: &Routing,
+    (histories, begun): (&Histories, &[(Operation, Ts)]),
+    opener: &O,
+) -> Result<Vec<Part<O::Data>>, Refusal> {
+    let mut positions: BTreeMap<Option<Ts>, BTreeSet<CollectionUuid>> = BTreeMap::new();
+    for (uuid, at) in bindings(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
+        positions.entry(at).or_default().insert(uuid);
+    }
+    let mut parts = Vec::new();
+    for (at, uuids) in positions {
+        let data = match at.zip(histories.get(&shard.set.id)) {
+            Some((at, history)) => {
+                let need = Need::Earlier(&shard.name, &uuids);
+                opener.open(shard.set, &history.plan(at), need).await?
+            }
+            None => shard.data.clone(),
+        };
+        let own = data.collections().into_iter().filter(|one| uuids.contains(&one.uuid));
+        parts.extend(own.map(|collection| Part {
+            shard: shard.name.clone(),
+            data: data.clone(),
+            collection,
+        }));
+    }
+    Ok(parts)
+}
+
+/// Why an instant may not be what the user expects. `at` is the one of the request.
+pub fn doubts<D: ?Sized>(members: &Members, at: &At, catalog: &Catalog<D>) -> Vec<String> {
+    let (state, config) = (members.config.ctx.control.state(), &members.config.id);
+    let of_instant = match at {
+        At::Snapshot(id) => {
+            let snapshot = state.snapshots.get(&(config.clone(), id.clone()));
+            let why = snapshot.and_then(|snapshot| snapshot.possibly_inconsistent.as_ref());
+            Vec::from_iter(why.map(|why| format!("snapshot {id} is possibly inconsistent: {why}")))
+        }
+        At::Latest => {
+            let known = state.deployments.get(config.deployment());
+            let present = known
+                .iter()
+                .flat_map(|known| &known.sharding)
+                .flat_map(|known| known.present());
+            let new = present
+                .filter(|(set, _)| *set != config.set() && !catalog.routing.shards().values().any(|had| had == *set));
+            let remark = |set| {
+                format!("the latest point in time is before {set} became a shard, whose backup is not complete yet")
+            };
+            new.map(|(set, _)| remark(set)).collect()
+        }
+        At::Position(_) | At::WallClock(_) => Vec::new(),
+    };
+    [of_instant, catalog.doubts.clone()].concat()
+}
+
+/// Opens no documents of users.
+struct Definitions;
+
+#[async_trait]
+impl Opener for Definitions {
+    type Data = PointInTimeData;
+
+    async fn open(&self, set: &Arc<ReplicaSetContext>, plan: &Plan, _: Need<'_>) -> Result<Arc<Self::Data>, Refusal> {
+        definitions_at(set, plan).await.map(Arc::new)
+    }
+}
+
+/// Rejects a request that needs an incomplete collection, and names the nearest instants at which that is whole.
+pub async fn reject_incomplete<D: Source + ?Sized>(
+    members: &Members,
+    plans: &[(Arc<ReplicaSetContext>, Plan)],
+    needed: Option<&Resolved<D>>,
+) -> Result<(), Refusal> {
+    let Some((resolved, why)) = needed.and_then(|resolved| Some((resolved, resolved.incomplete.as_ref()?))) else {
+        return Ok(());
+    };
+    let binding = (resolved.definition.namespace.clone(), resolved.definition.uuid);
+    let (name, at) = (&binding.0, plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until));
+    let end = Ts::new(at.seconds().saturating_add(limits::WHOLE_INSTANT_SEARCH_S), 0);
+    let mut changes = BTreeSet::new();
+    for (set, plan) in plans {
+        // The oplog may be gone, or end in damage. The message then has fewer instants.
+        let steps = steps(set, &plan.base, end).await.unwrap_or_default();
+        changes.extend(steps.iter().filter(|step| step.concerns(&binding)).map(|step| step.at));
+    }
+    let before: Vec<Ts> = changes
+        .range(..=at)
+        .rev()
+        .map(|at| Ts(at.0.saturating_sub(1)))
+        .collect();
+    let after: Vec<Ts> = changes.range(at..).copied().filter(|later| *later > at).collect();
+    let mut nearest = Vec::new();
+    for candidates in [before, after] {
+        for candidate in candidates.into_iter().take(limits::WHOLE_INSTANT_TRIES) {
+            let found = resolve(members, &At::Position(candidate.into()), &Definitions).await;
+            let is_whole = |found: &Instant<_>| {
+                found
+                    .catalog
+                    .collections
+                    .get(name)
+                    .is_none_or(|one| one.incomplete.is_none())
+            };
+            if found.is_ok_and(|found| is_whole(&found)) {
+                nearest.push(instant(candidate));
+                break;
+            }
+        }
+    }
+    let nearest = match &nearest[..] {
+        [] => "no complete point in time was found near it".to_owned(),
+        [one] => format!("the nearest complete point in time is {one}"),
+        both => format!("the nearest complete points in time are {}", both.join(" and ")),
+    };
+    Err(refused(format!(
+        "{name} is incomplete at {at}: {why}; {nearest}. A restore with --ns-exclude leaves it out, and a restore of one member \
+         has what that member had"
+    )))
+}

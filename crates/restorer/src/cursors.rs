@@ -1,0 +1,77 @@
+//! Stores the cursor of a restore: in the control state if it is short, otherwise as an object in the backing store.
+//!
+//! The object is durable before the command that refers to it. Each version overwrites the last under one name. After a
+//! crash the object may be newer than the control state, which does no harm: it only says that more is done. Where the store
+//! forbids replacing it, each version has a name of its own, which the control state records.
+
+use bytes::Bytes;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::limits;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::load::Cursor;
+use headwater_store::objects::{StoreError, tidied, unless_immutable};
+use headwater_store::repository;
+
+/// What the control state has in place of a cursor that is in the store.
+const IN_THE_STORE: &str = "in the store";
+
+fn folder(set: &ReplicaSetContext) -> String {
+    format!("{}restores/", repository::prefix(set.repository.replica_set()))
+}
+
+fn key(set: &ReplicaSetContext, restore: u64) -> String {
+    format!("{}{restore}/cursor.json", folder(set))
+}
+
+/// Makes a cursor durable in the store if it is too long for the control state; returns the text for the control state.
+pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Result<String, String> {
+    let text = serde_json::to_string(cursor).map_err(|e| e.to_string())?;
+    if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
+        return Ok(text);
+    }
+    let (key, bytes, mut suffix) = (key(set, restore), Bytes::from(text), String::new());
+    let mut put = set.cursors().put(&key, bytes.clone()).await;
+    if matches!(put, Err(StoreError::Immutable { .. })) {
+        suffix = format!(".{:016x}", set.ctx.host.entropy.number());
+        put = set.cursors().put(&(key + &suffix), bytes).await;
+    }
+    put.map(|()| format!("{IN_THE_STORE}{suffix}"))
+        .map_err(|e| e.to_string())
+}
+
+/// Reads a cursor, given the text in the control state; the empty one if there is none.
+pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<Cursor, Refusal> {
+    let damaged = |e: serde_json::Error| {
+        let message = format!("the cursor of restore {restore} cannot be read: {e}; start the restore again");
+        Refusal::new(RefusalKind::Internal, message)
+    };
+    match kept.strip_prefix(IN_THE_STORE) {
+        Some(suffix) => {
+            let stored = set.cursors().get(&(key(set, restore) + suffix)).await?;
+            serde_json::from_slice(&stored).map_err(damaged)
+        }
+        None if kept.is_empty() => Ok(Cursor::default()),
+        None => serde_json::from_str(kept).map_err(damaged),
+    }
+}
+
+/// Removes the stored cursors of restores that will not go on.
+pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bool) -> Result<(), StoreError> {
+    let all = folder(set);
+    for found in set.cursors().list(&all).await? {
+        let id = found
+            .key
+            .strip_prefix(&all)
+            .and_then(|rest| rest.split('/').next()?.parse().ok());
+        if id.is_some_and(|id| !goes_on(id)) {
+            unless_immutable(set.cursors().delete(&found.key).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the stored cursor of a restore that is over.
+pub async fn remove(set: &ReplicaSetContext, restore: u64) {
+    let removed = set.cursors().delete(&key(set, restore)).await;
+    tidied("the cursor of a restore", removed);
+}

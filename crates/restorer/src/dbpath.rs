@@ -1,0 +1,47 @@
+//! The stream from which a command writes data directories.
+
+use std::sync::Arc;
+
+use headwater_cluster::{Restore, State};
+use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_protocol::admin::Topology;
+use headwater_protocol::agent::Refusal;
+pub(super) use headwater_restore::dbpath::with_pauses;
+use headwater_restore::dbpath::{Frames, Sender};
+use headwater_restore::skipping::Skipped;
+
+use super::kept::StoredRequest;
+use super::open::{old_cluster, source_of};
+use headwater_backup::replica_set::ReplicaSetContext;
+
+/// The highest term in any image of a deployment. Applications have seen the later incarnations too, whichever is restored.
+fn newest_term(state: &State, name: &DeploymentName) -> i64 {
+    let snapshots = state.snapshots_of_deployment(name).map(|(_, snapshot)| &snapshot.image);
+    let sets = state.replica_sets.range(ReplicaSetId::all_of(name));
+    let images = snapshots
+        .chain(sets.map(|(_, record)| &record.recovery_image))
+        .flatten();
+    images.map(|image| image.at.term).max().unwrap_or(0)
+}
+
+/// Opens a restore and sends it. Returns what is left out, and the remarks for the user.
+pub(super) async fn send(
+    set: &Arc<ReplicaSetContext>,
+    (id, restore): (u64, &Restore),
+    (kept, topology): (&StoredRequest, &Topology),
+    skipped: &Skipped,
+    frames: Frames,
+) -> Result<(Vec<String>, Vec<String>), Refusal> {
+    let term = newest_term(&set.ctx.control.state(), set.id.deployment());
+    let mut sender = Sender::new(frames, kept.view.at, term);
+    if let Topology::Cluster(new) = topology {
+        let (old, _) = old_cluster(set, id, restore, skipped).await?;
+        sender.cluster(&old, set.id.set(), new).await?;
+        return sender.finish().await;
+    }
+    let opened = source_of(set, id, restore, skipped).await?;
+    sender.single(&*opened.source, &opened.chosen, topology).await?;
+    let counts = opened.counts().await?;
+    let (left_out, remarks) = sender.finish().await?;
+    Ok((left_out, [counts, remarks].concat()))
+}

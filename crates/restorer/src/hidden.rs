@@ -1,0 +1,155 @@
+//! The instants of a sharded cluster that its timeline does not offer, although every member has them.
+//!
+//! An instant inside a rename or a drop needs the oplog of all members since that operation began. If the backup of a member begins
+//! in the middle of it, after a resync or a gap, the cluster is restorable again when the operation has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::{Ts, limits};
+use headwater_oplog::key::DocumentKey;
+use headwater_protocol::admin::{At, Range, TimelineRange};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::routing::history::{Change, Step, Watched};
+use headwater_restore::routing::operations::Operation;
+
+use super::history::steps;
+use super::materialize::definitions_at;
+use super::plan::plan_at;
+use super::shared::shared;
+
+/// The ranges of a whole cluster without these instants. `members` has the backup of each of the `ranges`.
+pub async fn offered(
+    mut whole: Vec<Range>,
+    config: &ReplicaSetContext,
+    members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
+) -> Result<Vec<Range>, Refusal> {
+    let state = config.ctx.control.state();
+    // A checkpoint has waited for all operations, unless it says otherwise.
+    let snapshots = state.snapshots_of(&config.id).map(|(_, snapshot)| snapshot);
+    let quiet: BTreeSet<Ts> = snapshots
+        .filter(|one| one.possibly_inconsistent.is_none())
+        .filter_map(|one| one.checkpoint)
+        .collect();
+    let begins: BTreeSet<Ts> = members.iter().map(|(own, _)| own.range.from.into()).collect();
+    for begin in begins.difference(&quiet).copied() {
+        let has_it = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
+        let Some(until) = whole.iter().find(|range| has_it(range)).map(|range| Ts::from(range.to)) else {
+            continue;
+        };
+        let key = (config.repository.replica_set().clone(), begin);
+        let resumes = match config.ctx.eras.resumption(&key) {
+            Some(known) => known,
+            None => {
+                let (mut resumes, mut is_final) = (begin, until >= horizon(begin));
+                for (own, set) in members.iter().filter(|(own, _)| has_it(&own.range)) {
+                    match operations_end(set, begin, until.min(own.range.to.into())).await {
+                        Ok(end) => resumes = resumes.max(end),
+                        Err(refusal) if refusal.kind == RefusalKind::Unavailable => return Err(refusal),
+                        // A restore names the damage, and an image that has expired begins no range any more.
+                        Err(_) => is_final = false,
+                    }
+                }
+                if is_final && resumes <= until {
+                    config.ctx.eras.keep_resumption(key, resumes);
+                }
+                resumes
+            }
+        };
+        if resumes > begin {
+            let range = |from: Ts, to: Ts| Range {
+                from: from.into(),
+                to: to.into(),
+            };
+            let outside = [
+                range(Ts::ZERO, Ts(begin.0.saturating_sub(1))),
+                range(resumes.min(Ts(until.0 + 1)), Ts::MAX),
+            ];
+            whole = shared(&whole, &outside);
+        }
+    }
+    Ok(whole)
+}
+
+fn horizon(begin: Ts) -> Ts {
+    Ts::new(begin.seconds().saturating_add(limits::OPERATION_SHOWS_WITHIN_S), 0)
+}
+
+/// When the operations end that a member coordinates at `begin`: `begin` itself if there are none, and [`Ts::MAX`] if one has not
+/// ended by `until`.
+async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result<Ts, Refusal> {
+    let plan = plan_at(set, &At::Position(begin.into())).await?;
+    let known = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
+    let known = || known.iter().map(|operation| operation.key.clone());
+    let near = until.min(horizon(begin));
+    match end_of(known(), &steps(set, &plan.base, near).await?, begin) {
+        Ts::MAX if near < until => Ok(end_of(known(), &steps(set, &plan.base, until).await?, begin)),
+        end => Ok(end),
+    }
+}
+
+/// The same from the steps of the member. A backup may not read the list of operations, so one that began before the initial sync
+/// shows only by a later step. Pure.
+fn end_of(known: impl Iterator<Item = DocumentKey>, steps: &[Step], begin: Ts) -> Ts {
+    // `None` for an operation that began later, or needs no history.
+    let mut ends: BTreeMap<DocumentKey, Option<Ts>> = known.map(|key| (key, Some(Ts::MAX))).collect();
+    for step in steps
+        .iter()
+        .filter(|step| step.at > begin && step.watched() == Some(Watched::Operations))
+    {
+        let (Change::Inserted(_, key) | Change::Updated(_, key) | Change::Deleted(_, key)) = &step.change else {
+            continue;
+        };
+        let end = ends.entry(key.clone()).or_insert_with(|| {
+            let was_running = !matches!(step.change, Change::Inserted(..));
+            (was_running && Operation::of_key(key).is_none_or(|operation| operation.needs_history())).then_some(Ts::MAX)
+        });
+        if *end == Some(Ts::MAX) && matches!(step.change, Change::Deleted(..)) {
+            *end = Some(step.at);
+        }
+    }
+    ends.into_values().flatten().max().unwrap_or(begin)
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+
+    use super::*;
+
+    #[test]
+    fn only_operations_that_ran_at_the_begin_and_need_a_history_count() {
+        let key = |kind: &str| {
+            let document = rawdoc! { "_id": { "namespace": "d.c", "operationType": kind } };
+            DocumentKey::of_document(document.as_bytes()).unwrap()
+        };
+        type Made = fn(Watched, DocumentKey) -> Change;
+        let (inserted, updated, deleted): (Made, Made, Made) = (Change::Inserted, Change::Updated, Change::Deleted);
+        let (drop, resharding) = ("dropCollection_V2", "reshardCollection");
+        for (known, steps, end) in [
+            (None, vec![], Ts(10)),
+            (Some(drop), vec![], Ts::MAX),
+            (
+                Some(drop),
+                vec![(12, deleted, drop), (13, inserted, drop), (14, deleted, drop)],
+                Ts(12),
+            ),
+            (None, vec![(11, updated, drop)], Ts::MAX),
+            (None, vec![(11, updated, drop), (15, deleted, drop)], Ts(15)),
+            (
+                None,
+                vec![(9, deleted, drop), (11, inserted, drop), (15, deleted, drop)],
+                Ts(10),
+            ),
+            (None, vec![(15, deleted, resharding)], Ts(10)),
+        ] {
+            let step = |(at, change, kind): &(u64, Made, &str)| Step {
+                at: Ts(*at),
+                change: change(Watched::Operations, key(kind)),
+            };
+            let steps: Vec<Step> = steps.iter().map(step).collect();
+            assert_eq!(end_of(known.map(key).into_iter(), &steps, Ts(10)), end, "{steps:?}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads the changes of a member's catalog from the stored oplog, from one image to the next.
+
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::{Ts, limits};
+use headwater_protocol::agent::Refusal;
+use headwater_restore::plan::{Base, Plan, restorable};
+use headwater_restore::routing::history::{self, Change, Step, Watched};
+use headwater_restore::routing::operations::Operation;
+
+use super::inventory::inventory;
+use super::materialize::definitions_at;
+
+/// The steps after an image, up to a position.
+pub(super) async fn steps(set: &ReplicaSetContext, base: &Base, until: Ts) -> Result<Vec<Step>, Refusal> {
+    if until <= base.at.ts {
+        return Ok(Vec::new());
+    }
+    let start = definitions_at(set, &from(base, base.at.ts)).await?;
+    let reader = set.oplog_to_read(base.incarnation).await?.read(start.at());
+    history::read(start, reader, until).await
+}
+
+fn from(base: &Base, until: Ts) -> Plan {
+    Plan {
+        base: base.clone(),
+        until,
+        verbatim: false,
+    }
+}
+
+/// The steps of a member up to an instant.
+pub(super) struct History {
+    set: Arc<ReplicaSetContext>,
+    /// The image after which they begin.
+    base: Base,
+    /// Older images from which the instant can be reached, the newest last.
+    earlier: Vec<Base>,
+    pub steps: Vec<Step>,
+}
+
+impl History {
+    /// The steps since the image of a plan.
+    pub async fn of(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result<History, Refusal> {
+        let (mut earlier, ranges, _) = inventory(set).await?;
+        earlier.retain(|base| {
+            let reach = restorable(std::slice::from_ref(base), &ranges);
+            (base.incarnation, base.is_damaged()) == (plan.incarnation(), plan.base.is_damaged())
+                && base.at.ts < plan.base.at.ts
+                && reach.iter().any(|range| range.to >= plan.until)
+        });
+        // The last image before the limit is the oldest one that is of use.
+        let limit = plan.until.seconds().saturating_sub(limits::CATALOG_HISTORY_S);
+        let too_old = earlier.iter().rposition(|base| base.at.ts.seconds() <= limit);
+        earlier.drain(..too_old.unwrap_or(0));
+        Ok(History {
+            set: set.clone(),
+            base: plan.base.clone(),
+            earlier,
+            steps: steps(set, &plan.base, plan.until).await?,
+        })
+    }
+
+    /// Begins one image earlier; `false` if there is none.
+    async fn go_back(&mut self) -> Result<bool, Refusal> {
+        let Some(base) = self.earlier.pop() else {
+            return Ok(false);
+        };
+        self.steps.splice(..0, steps(&self.set, &base, self.base.at.ts).await?);
+        self.base = base;
+        Ok(true)
+    }
+
+    /// Goes back to a position, as far as possible. Returns whether every step after it is known.
+    pub async fn reach(&mut self, since: Ts) -> Result<bool, Refusal> {
+        while self.base.at.ts > since && self.go_back().await? {}
+        Ok(self.base.at.ts <= since)
+    }
+
+    /// Goes back to the begin of an operation that this member coordinates, and returns the position before it.
+    pub async fn begin_of(&mut self, operation: &Operation) -> Result<Option<Ts>, Refusal> {
+        let begin = Change::Inserted(Watched::Operations, operation.key.clone());
+        loop {
+            let found = self.steps.iter().rfind(|step| step.change == begin).map(Step::before);
+            if found.is_some() || !self.go_back().await? {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// The plan of a position within the history. All begin with one image, since a restore keeps only one of each member.
+    pub fn plan(&self, until: Ts) -> Plan {
+        from(&self.base, until)
+    }
+}

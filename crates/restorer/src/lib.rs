@@ -1,0 +1,261 @@
+//! Serves restores from a daemon's backups. It finds the images and the oplog for a request, and hands them to
+//! `headwater_restore`, which knows nothing of the control state.
+//!
+//! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
+//! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
+//! - [`mod@whole`]: what only a sharded cluster needs.
+//! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
+//! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
+//! - [`mod@hidden`]: the instants inside an operation whose begin a backup lacks.
+//! - [`mod@request`]: which collections a request selects; [`mod@kept`]: how the control state stores it.
+//! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
+//! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
+//! - [`mod@dbpath`]: the stream from which a command writes data directories.
+//! - [`mod@target`]: checks the target server before the restore.
+//! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
+//! - [`mod@refusals`]: explains to users why an instant cannot be restored.
+//! - [`mod@runner`]: carries out restores to servers; [`mod@cursors`] lets them resume.
+
+mod archive;
+pub mod catalog;
+mod cursors;
+mod damage;
+mod dbpath;
+pub mod eras;
+pub mod hidden;
+mod history;
+pub mod inventory;
+mod kept;
+pub mod materialize;
+pub mod members;
+mod open;
+pub mod pipe;
+pub mod plan;
+mod planner;
+mod refusals;
+mod request;
+pub mod runner;
+mod shared;
+pub mod subject;
+mod target;
+mod whole;
+
+use headwater_cluster::levels::Level;
+use headwater_cluster::times::rfc3339;
+use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
+use headwater_model::DeploymentName;
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_protocol::admin::{Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
+use headwater_protocol::agent::{Refusal, RefusalKind};
+
+pub use archive::archive;
+pub use inventory::{bases, inventory, oplog_range, undamaged};
+pub use kept::{StoredRequest, is_to_archive, kept_lists, stored_request};
+pub use materialize::materialize;
+pub use members::{Members, Names};
+pub use open::{old_cluster, source_of};
+pub use planner::{FixedPlan, PlanProgress, Planned, plan};
+pub use request::load_settings;
+pub use subject::Subject;
+pub use target::RestoreTarget;
+
+/// How often a restore is planned again because its image expired before the control state named it.
+const PLANS: usize = 5;
+
+/// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
+pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
+    let needs = [
+        (
+            "--to-dbpath",
+            matches!(request.to, Destination::Dbpath(_)),
+            Level::THIRD,
+        ),
+        ("--skip-damaged", request.skip_damaged, Level::THIRD),
+        // Earlier nodes restore the settings whenever the patterns match them.
+        (
+            "--with-settings",
+            request.with_settings && !request.include.is_empty(),
+            Level::THIRD,
+        ),
+        // Earlier nodes would ignore them, and write everything.
+        ("--filter and --rules", request.rules.is_some(), Level::FOURTH),
+    ];
+    if let Some((option, _, needed)) = needs.into_iter().find(|(_, is_set, needed)| *is_set && level < *needed) {
+        let message = format!("{option}: {}", ControlError::TooNew(needed));
+        return Err(Refusal::new(RefusalKind::Conflict, message));
+    }
+    if level >= Level::SECOND {
+        return Ok(request);
+    }
+    let newer = [
+        ("--no-expiry", request.no_expiry),
+        ("--allow-older-target", request.allow_older_target),
+    ];
+    if let Some((option, _)) = newer.into_iter().find(|(_, is_set)| *is_set) {
+        let message = format!("{option} needs every node of the cluster to run 0.2.0: see `headwater cluster status`");
+        return Err(Refusal::new(RefusalKind::Conflict, message));
+    }
+    // Those nodes restore all accounts, whichever databases are included.
+    let all_users = request.with_users;
+    Ok(RestoreRequest { all_users, ..request })
+}
+
+/// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
+pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), Refusal> {
+    submit(&ctx.control, Command::ResumeRestore { id, uses: plan.uses })
+        .await
+        .map(drop)
+}
+
+fn is_overtaken(refusal: &Refusal) -> bool {
+    matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound)
+}
+
+/// Acts on a plan, and plans again if one of its images expired before the control state named it.
+pub async fn replan_if_overtaken<P, T>(
+    plan: impl AsyncFn() -> Result<P, Refusal>,
+    act: impl AsyncFn(P) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    for _ in 1..PLANS {
+        match act(plan().await?).await {
+            Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
+            ended => return ended,
+        }
+    }
+    act(plan().await?).await
+}
+
+/// The restore that was ordered with this token before, or else the token for a new one.
+pub fn ordered_before(
+    ctx: &NodeContext,
+    name: &DeploymentName,
+    order: &RestoreOrder,
+) -> Result<Result<RestoreView, u64>, Refusal> {
+    let Some(token) = order.token else {
+        return Ok(Err(ctx.host.entropy.number()));
+    };
+    let state = ctx.control.state();
+    let is_it = |restore: &Restore| restore.token == token && restore.replica_set.deployment() == name;
+    match state.restores.iter().find(|(_, restore)| is_it(restore)) {
+        Some((id, restore)) => same(*id, restore, &order.request).map(Ok),
+        None => Ok(Err(token)),
+    }
+}
+
+/// The restore, if the request matches. The instant is not compared, since planning fixed it.
+fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, Refusal> {
+    let there = stored_request(id, restore)?.request;
+    let at = wanted.at.clone();
+    if (RestoreRequest { at, ..there }) == *wanted {
+        return view_of(id, restore);
+    }
+    let message = "that token belongs to another restore; choose a new one at random";
+    Err(Refusal::new(RefusalKind::Conflict, message))
+}
+
+/// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
+pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, Refusal> {
+    let FixedPlan { kept, uses } = plan;
+    let request_json = serde_json::to_string(&kept).map_err(Refusal::invalid)?;
+    let command = Command::CreateRestore {
+        token,
+        set: kept.view.replica_set.clone(),
+        request_json,
+        created_ms: ctx.host.clock.now_ms(),
+        uses,
+    };
+    let Response::RestoreCreated { id } = submit(&ctx.control, command).await? else {
+        return Err(Refusal::internal("the restore was not given a number"));
+    };
+    let state = ctx.control.state();
+    let restore = state.restores.get(&id);
+    let restore = restore.ok_or_else(|| not_found("restore", id))?;
+    same(id, restore, &kept.request)
+}
+
+/// The restore that this one waits for. The restores of one replica set run one after the other.
+pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
+    let to_a_server = |id: u64, restore: &Restore| {
+        restore.state == State::Running && stored_request(id, restore).is_ok_and(|kept| !kept.request.to.is_streamed())
+    };
+    let has_begun = |restore: &Restore| !restore.cursor_json.is_empty() || restore.error.is_some();
+    let waiting = state
+        .restores
+        .get(&id)
+        .filter(|restore| to_a_server(id, restore) && !has_begun(restore))?;
+    let of_the_same = state
+        .restores
+        .iter()
+        .filter(|(_, other)| other.replica_set == waiting.replica_set);
+    let mut before = of_the_same.filter(|(other, restore)| **other != id && to_a_server(**other, restore));
+    before
+        .find(|(other, restore)| **other < id || has_begun(restore))
+        .map(|(other, _)| *other)
+}
+
+/// Seconds from the request of a restore to its end; 0 if the clock was set back in between.
+fn seconds(restore: &Restore) -> Option<u64> {
+    let duration_ms = restore.ended_ms? - restore.created_ms;
+    Some(u64::try_from(duration_ms).unwrap_or_default() / 1000)
+}
+
+/// A restore as users see it.
+pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, Refusal> {
+    let kept = stored_request(id, restore)?;
+    let listed: u64 = kept.view.namespaces.iter().map(|n| n.bytes).sum();
+    let expected = listed + kept.view.bytes_left_out;
+    Ok(RestoreView {
+        id,
+        plan: kept.view,
+        state: match restore.state {
+            State::Running => RestoreState::Running,
+            State::Finished => RestoreState::Finished,
+            State::Failed => RestoreState::Failed,
+            State::Cancelled => RestoreState::Cancelled,
+        },
+        documents_done: restore.done_documents,
+        bytes_done: restore.done_bytes,
+        bytes_total: restore.total_bytes.max(expected),
+        step: restore.step.clone(),
+        error: restore.error.clone(),
+        remarks: restore.remarks.clone(),
+        left_out: restore.left_out.clone(),
+        waits_for: None,
+        created: rfc3339(restore.created_ms),
+        ended: restore.ended_ms.map(rfc3339),
+        seconds: seconds(restore),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_plan_whose_image_ends_before_it_is_stored_is_made_again_and_what_stays_missing_is_said() {
+        use RefusalKind::{Conflict, Invalid, NotFound};
+        for (overtaken, then, planned) in [
+            (vec![NotFound, Conflict], Ok(7), 3),
+            (vec![Invalid], Err(Invalid), 1),
+            (vec![NotFound; PLANS], Err(NotFound), PLANS),
+        ] {
+            let times = std::cell::Cell::new(0);
+            let outcome = replan_if_overtaken(
+                async || Ok(()),
+                async |()| {
+                    times.set(times.get() + 1);
+                    match overtaken.get(times.get() - 1) {
+                        Some(kind) => Err(Refusal::new(*kind, "overtaken")),
+                        None => Ok(7),
+                    }
+                },
+            );
+            assert_eq!(
+                (outcome.await.map_err(|refusal| refusal.kind), times.get()),
+                (then, planned)
+            );
+        }
+    }
+}

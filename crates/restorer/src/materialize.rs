@@ -1,0 +1,133 @@
+//! Rebuilds a replica set at the instant of a plan: the base image, with the oplog applied up to there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::blocks::blocks;
+use headwater_backup::replica_set::scratch::scratch_in_memory;
+use headwater_cluster::{State, checkpoints, retention};
+use headwater_head::{HeadError, Image};
+use headwater_model::ReplicaSetId;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::materialize::{Extent, Instant, MaterializeFault, PointInTimeData, Prepared};
+use headwater_restore::naming::Namespaces;
+use headwater_restore::plan::{Base, Plan};
+use headwater_store::blocks::Blocks;
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::OplogStore;
+
+use super::refusals::refuse_undecided;
+
+/// Opens the base image and applies the oplog up to the plan's instant. `scratch` stores what does not fit in memory.
+pub async fn materialize(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    scratch: Arc<dyn Blocks>,
+    extent: Extent,
+) -> Result<PointInTimeData, Refusal> {
+    materialize_from(set, plan, blocks(set), scratch, extent).await
+}
+
+/// Like [`materialize`], and reads the blocks of the replica set through `repository`.
+pub async fn materialize_from(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    repository: Arc<dyn Blocks>,
+    scratch: Arc<dyn Blocks>,
+    extent: Extent,
+) -> Result<PointInTimeData, Refusal> {
+    let image = image(set, &plan.base).await?;
+    let state = set.ctx.control.state();
+    // The image of a checkpoint was written after all of its transactions were decided.
+    let is_decided = plan.is_whole_image() && is_of_checkpoint(&state, &set.id, &plan.base);
+    let prepared = match checkpoints::has_shared_checkpoints(&state, &set.id) && !is_decided {
+        true => Prepared::AtCommitTime,
+        false => Prepared::AtEntry,
+    };
+    // The time of a checkpoint is later than the last entry in its image.
+    let (oplog, until) = match plan.is_whole_image() {
+        true if prepared == Prepared::AtEntry => (None, image.applied.ts),
+        true => (oplog_to_decide(set, &image).await?, image.applied.ts),
+        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
+    };
+    let oplog = oplog.as_ref();
+    let instant = Instant {
+        image,
+        oplog,
+        until,
+        prepared,
+        extent,
+    };
+    let made = headwater_restore::materialize::materialize(repository, scratch, instant);
+    let made = made.await.map_err(materialize_refusal)?;
+    // A snapshot of one member whose oplog is gone shows what is known. A requested instant must be exact, so undecided
+    // transactions are refused.
+    match made.undecided() {
+        Some(undecided) if oplog.is_some() || !plan.verbatim => Err(refuse_undecided(set, plan, undecided).await?),
+        _ => Ok(made),
+    }
+}
+
+/// The names at a plan's instant, and the documents that define something. No transaction is waited for, since none over
+/// several shards changes those.
+pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, Refusal> {
+    let image = image(set, &plan.base).await?;
+    let (oplog, until) = match plan.is_whole_image() {
+        true => (None, image.applied.ts),
+        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
+    };
+    let instant = Instant {
+        image,
+        oplog: oplog.as_ref(),
+        until,
+        prepared: Prepared::AtEntry,
+        extent: Extent::Named(Namespaces::Nothing, BTreeSet::new()),
+    };
+    let made = headwater_restore::materialize::materialize(blocks(set), scratch_in_memory(set).await?, instant);
+    Box::pin(made).await.map_err(materialize_refusal)
+}
+
+/// Whether an image belongs to a checkpoint.
+fn is_of_checkpoint(state: &State, set: &ReplicaSetId, base: &Base) -> bool {
+    let key = base.snapshot.clone().map(|id| (set.clone(), id));
+    let snapshot = key.and_then(|key| state.snapshots.get(&key));
+    snapshot.is_some_and(|snapshot| snapshot.checkpoint.is_some())
+}
+
+/// The oplog after an image with open transactions, if it is stored: it shows which of them belong to the image's instant.
+async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Option<Arc<OplogStore>>, Refusal> {
+    let state = set.ctx.control.state();
+    if image.open_transactions.is_none() || retention::is_expired(&state, &set.id, image.incarnation) {
+        return Ok(None);
+    }
+    let oplog = match set.oplog_to_read(image.incarnation).await {
+        Ok(oplog) => oplog,
+        Err(StoreError::Damaged { .. }) => return Ok(None),
+        Err(e) => return Err(e.into()),
+    };
+    let covers = oplog
+        .range()
+        .is_some_and(|(start, tip)| start <= image.applied && image.applied <= tip);
+    Ok(covers.then_some(oplog))
+}
+
+async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, Refusal> {
+    let bytes = headwater_backup::replica_set::blocks::manifest(set, base.incarnation, &base.name).await?;
+    Image::decode(&bytes).map_err(Refusal::internal)
+}
+
+fn materialize_refusal(fault: MaterializeFault) -> Refusal {
+    match fault {
+        MaterializeFault::Oplog(e) => e.into(),
+        MaterializeFault::Head(e) => head_refusal(e),
+        other => Refusal::new(RefusalKind::Internal, other.to_string()),
+    }
+}
+
+pub(super) fn head_refusal(error: HeadError) -> Refusal {
+    match error {
+        HeadError::Store(e) => e.into(),
+        other => Refusal::internal(other),
+    }
+}

@@ -1,0 +1,214 @@
+//! Opens the data that a restore names.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::scratch::scratch;
+use headwater_cluster::Restore;
+use headwater_protocol::admin::{At, Destination, RestoreRequest};
+use headwater_protocol::agent::Refusal;
+use headwater_restore::materialize::Extent;
+use headwater_restore::naming::{Chosen, Item};
+use headwater_restore::plan::Plan;
+use headwater_restore::rebuild::OldCluster;
+use headwater_restore::routing::catalog::Catalog;
+use headwater_restore::routing::{Merged, Repeats};
+use headwater_restore::rules::{RuleSet, Ruled};
+use headwater_restore::skipping::Skipped;
+use headwater_restore::source::{Source, SourceFault};
+use headwater_store::blocks::Blocks;
+use parking_lot::Mutex;
+
+use super::catalog::{Need, Opener, resolve};
+use super::damage::as_requested;
+use super::kept::stored_request;
+use super::materialize::materialize;
+use super::members::Members;
+use super::plan::plan_kept_at;
+use super::request::{chosen, selection};
+use super::subject::Subject;
+use super::whole;
+
+/// What a restore writes to one server, dump or data directory.
+pub struct RestoreSource {
+    /// The documents, after the rules.
+    pub source: Arc<dyn Source>,
+    /// What the request chooses of them.
+    pub chosen: Chosen,
+    /// The version of the servers that they came from.
+    pub version: String,
+    ruled: Option<Arc<Ruled>>,
+}
+
+impl RestoreSource {
+    /// What the rules have kept and changed, for people. The restore must have ended.
+    pub async fn counts(&self) -> Result<Vec<String>, SourceFault> {
+        match &self.ruled {
+            Some(ruled) => ruled.counts().await,
+            None => Ok(Vec::new()),
+        }
+    }
+}
+
+/// Opens a restore in the control state. What it leaves out is added to `skipped`.
+pub async fn source_of(
+    set: &Arc<ReplicaSetContext>,
+    id: u64,
+    restore: &Restore,
+    skipped: &Skipped,
+) -> Result<RestoreSource, Refusal> {
+    let kept = stored_request(id, restore)?;
+    let (request, subject) = (&kept.request, Subject::of_restore(set, kept.whole).await?);
+    skipped.follow(request);
+    let opening = Opening {
+        subject: &subject,
+        request,
+        restore: Some(restore),
+        scratch: scratch(set, id).await?,
+        skipped,
+    };
+    let repeats = match request.to {
+        Destination::Archive => Repeats::Kept(skipped.clone()),
+        _ if kept.merges_by_key => Repeats::LeftOut(skipped.clone()),
+        _ => Repeats::Unnoticed,
+    };
+    let mut extent = Extent::Everything;
+    if !selection(request)?.is_everything() {
+        let (names, _) = opening.source(Extent::Definitions, Repeats::Unnoticed).await?;
+        extent = Extent::Only(
+            chosen(&*names, request)
+                .await?
+                .items
+                .iter()
+                .filter_map(Item::uuid)
+                .collect(),
+        );
+    }
+    let (mut source, version) = opening.source(extent, repeats).await?;
+    let (mut all, mut ruled) = (chosen(&*source, request).await?, None);
+    if let Some(rules) = &request.rules {
+        let set = RuleSet::new(rules, &source.collections(), &all, &version).map_err(Refusal::invalid)?;
+        let with_rules = Arc::new(Ruled::new(source, set).await?);
+        (source, ruled) = (with_rules.clone(), Some(with_rules));
+        all = chosen(&*source, request).await?;
+    }
+    Ok(RestoreSource {
+        source,
+        chosen: all,
+        version,
+        ruled,
+    })
+}
+
+/// Opens a restore in the control state member by member, to rebuild it as a new cluster. Also returns the version of its servers.
+pub async fn old_cluster(
+    set: &Arc<ReplicaSetContext>,
+    id: u64,
+    restore: &Restore,
+    skipped: &Skipped,
+) -> Result<(OldCluster, String), Refusal> {
+    let (request, subject) = (
+        &stored_request(id, restore)?.request,
+        Subject::of_restore(set, true).await?,
+    );
+    whole::check(&subject, request)?;
+    let Subject::Cluster(members) = &subject else {
+        return Err(Refusal::internal("a cluster was opened as a replica set"));
+    };
+    let opening = Opening {
+        subject: &subject,
+        request,
+        restore: Some(restore),
+        scratch: scratch(set, id).await?,
+        skipped,
+    };
+    let (catalog, version) = opening.catalog(members, Extent::Everything).await?;
+    Ok((whole::divide(catalog, request).await?, version))
+}
+
+/// How the documents of a request are read.
+pub(super) struct Opening<'a> {
+    pub subject: &'a Subject,
+    /// Its point in time is fixed.
+    pub request: &'a RestoreRequest,
+    /// It names the images, once it is in the control state.
+    pub restore: Option<&'a Restore>,
+    pub scratch: Arc<dyn Blocks>,
+    pub skipped: &'a Skipped,
+}
+
+impl Opening<'_> {
+    /// A replica set, or a cluster as its routers would show it, and the version of its servers.
+    pub async fn source(&self, extent: Extent, repeats: Repeats) -> Result<(Arc<dyn Source>, String), Refusal> {
+        match self.subject {
+            Subject::Set(set) => {
+                let plan = plan_kept_at(set, &self.request.at, self.restore).await?;
+                let data = materialize(set, &plan, self.scratch.clone(), extent).boxed().await?;
+                let version = data.source_version().to_owned();
+                Ok((as_requested(Arc::new(data), "", self.request, self.skipped), version))
+            }
+            Subject::Cluster(members) => {
+                let (catalog, version) = self.catalog(members, extent).await?;
+                Ok((Arc::new(Merged::new(&catalog, repeats)), version))
+            }
+        }
+    }
+
+    async fn catalog(&self, members: &Members, extent: Extent) -> Result<(Catalog<dyn Source>, String), Refusal> {
+        let builder = Builder {
+            opening: self,
+            extent,
+            version: Mutex::default(),
+        };
+        let mut catalog = resolve(members, &self.request.at, &builder).boxed().await?.catalog;
+        // The routing tables are read by now, where a loss is an error.
+        catalog.config = as_requested(catalog.config, "", self.request, self.skipped);
+        Ok((catalog, builder.version.into_inner()))
+    }
+}
+
+/// Opens the members of a cluster with their documents.
+struct Builder<'a> {
+    opening: &'a Opening<'a>,
+    extent: Extent,
+    /// That of the config servers.
+    version: Mutex<String>,
+}
+
+#[async_trait]
+impl Opener for Builder<'_> {
+    type Data = dyn Source;
+
+    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+        plan_kept_at(set, at, self.opening.restore).await
+    }
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<dyn Source>, Refusal> {
+        let Opening { request, skipped, .. } = *self.opening;
+        let built = |extent| materialize(set, plan, self.opening.scratch.clone(), extent);
+        let (shard, data) = match (need, &self.extent) {
+            // If the config servers are a shard too, they are built again as one.
+            (Need::Config, _) => {
+                let config = built(Extent::outline()).await?;
+                config.source_version().clone_into(&mut self.version.lock());
+                return Ok(Arc::new(config));
+            }
+            (Need::Shard(shard, routing), _) if whole::is_other_member(request, shard, routing) => {
+                (shard, whole::definitions(set, plan).await?)
+            }
+            (Need::Shard(shard, _), extent) | (Need::Earlier(shard, _), extent @ Extent::Definitions) => {
+                (shard, built(extent.clone()).await?)
+            }
+            (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, built(Extent::Only(uuids & wanted)).await?),
+            (Need::Earlier(shard, uuids), _) => (shard, built(Extent::Only(uuids.clone())).await?),
+        };
+        Ok(as_requested(Arc::new(data), shard, request, skipped))
+    }
+}

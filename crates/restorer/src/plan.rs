@@ -1,0 +1,263 @@
+//! The image and the oplog from which one replica set is restored, and what users see of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::{ImageRef, Restore};
+use headwater_model::{Optime, Ts};
+use headwater_mongo::message::is_atlas;
+use headwater_protocol::admin::{At, Destination, PlannedNamespace, RestorePlanView, RestoreRequest};
+use headwater_protocol::agent::Refusal;
+use headwater_protocol::redact;
+use headwater_restore::expiry::expiring;
+use headwater_restore::naming::{Chosen, Item, Kind};
+use headwater_restore::plan::{Plan, Wanted};
+use headwater_restore::search::SearchIndex;
+use tokio::time::Instant;
+
+use super::inventory::{base_of_restore, inventory, shortened};
+use super::refusals::{mention_damage, not_restorable, refuse_damaged};
+
+/// How long to wait for the next entry of an idle source. Every ten seconds it checks whether to write an empty entry,
+/// and skips that if anything was written since the last check. So one comes within twenty seconds, and a little more.
+const NEXT_ENTRY: Duration = Duration::from_secs(25);
+
+/// Waits until a second is over, which a later stored entry proves. Waits only if that entry is on its way: the second
+/// has begun by this node's clock, and an agent streams.
+async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<(), Refusal> {
+    let deadline = Instant::now() + NEXT_ENTRY;
+    loop {
+        let (_, record) = set.record()?;
+        let tip = set.tip(record.incarnation).await?;
+        let is_over = tip.is_some_and(|tip| tip.ts.seconds() > second);
+        let now_ms = set.ctx.host.clock.now_ms();
+        let streams = set.live_status.last_report().is_streamed();
+        let has_begun = i64::from(second) <= now_ms / 1000;
+        if is_over || !streams || !has_begun || Instant::now() > deadline {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Chooses the image and the oplog for an instant.
+pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+    // First, because what can be restored grows during this wait.
+    if let At::WallClock(ms) = at
+        && let Some(second) = Wanted::second(*ms)
+    {
+        wait_for_end_of_second(set, second).await?;
+    }
+    let found = inventory(set).await?;
+    refuse_damaged(set, at, &found)?;
+    let (bases, ranges, current) = found;
+    let wanted = match at {
+        At::Latest => Wanted::Latest,
+        At::Snapshot(id) => Wanted::Snapshot(id.clone()),
+        At::Position(position) => Wanted::Position(Ts::from(*position)),
+        At::WallClock(ms) => {
+            let mut found = Vec::new();
+            if let Some(second) = Wanted::second(*ms) {
+                for range in &ranges {
+                    let oplog = set.oplog_to_read(range.incarnation).await?;
+                    let last = oplog.find_wall(second).await?;
+                    found.extend(last.map(|optime| (range.incarnation, optime)));
+                }
+            }
+            Wanted::WallClock { ms: *ms, found }
+        }
+    };
+    let plan = headwater_restore::plan::plan(&bases, &ranges, current, &wanted);
+    let plan = plan.map_err(|refused| mention_damage(set, not_restorable(refused)))?;
+    Ok(shortened(&set.ctx.control.state(), &set.id, plan))
+}
+
+/// The plan of a restore in the control state: it begins with the image that is kept for that restore.
+pub(super) async fn plan_kept_at(set: &ReplicaSetContext, at: &At, restore: Option<&Restore>) -> Result<Plan, Refusal> {
+    let Some(image) = restore.and_then(|restore| restore.uses.get(&set.id)) else {
+        return plan_at(set, at).await;
+    };
+    let base = base_of_restore(set, image)?;
+    let (until, as_it_is) = match at {
+        At::Position(position) => (Ts::from(*position), false),
+        At::Snapshot(_) => (base.at.ts, true),
+        _ => return plan_at(set, at).await,
+    };
+    Ok(Plan {
+        base,
+        until,
+        verbatim: as_it_is,
+    })
+}
+
+/// Up to where a plan needs the oplog. A whole image needs none, and its last entry is before the time of its checkpoint.
+pub(super) fn oplog_until(plan: &Plan, image: &ImageRef) -> Ts {
+    if plan.is_whole_image() { image.at.ts } else { plan.until }
+}
+
+/// The slices of oplog that a plan applies, and their bytes.
+pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64), Refusal> {
+    if plan.is_whole_image() {
+        return Ok((0, 0));
+    }
+    let oplog = set.oplog_to_read(plan.incarnation()).await?;
+    let until = Optime::new(plan.until, i64::MAX);
+    Ok(oplog.slices_between(plan.base.at, until))
+}
+
+fn base_name(plan: &Plan) -> String {
+    let snapshot = plan.base.snapshot.as_ref();
+    snapshot.map_or_else(|| "waypoint".to_owned(), |id| id.to_string())
+}
+
+/// What users see of the plans of one replica set, or of the members of a cluster with the config servers first.
+pub(super) async fn view(
+    request: &RestoreRequest,
+    plans: &[(Arc<ReplicaSetContext>, Plan)],
+    chosen: &Chosen,
+) -> Result<RestorePlanView, Refusal> {
+    let (mut slices, mut bytes) = (0, 0);
+    for (set, plan) in plans {
+        let (more_slices, more_bytes) = oplog_of(set, plan).await?;
+        (slices, bytes) = (slices + more_slices, bytes + more_bytes);
+    }
+    let (first, of_first) = &plans[0];
+    let mut bases: Vec<String> = plans.iter().map(|(_, plan)| base_name(plan)).collect();
+    bases.dedup();
+    let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
+    let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
+    let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
+    let state = first.ctx.control.state();
+    let deployment = state.deployments.get(first.id.deployment());
+    let warnings = warnings.chain(deployment.and_then(|deployment| of_atlas(&deployment.uri)));
+    Ok(RestorePlanView {
+        replica_set: first.id.clone(),
+        incarnation: of_first.incarnation(),
+        at: until.into(),
+        base: bases.join(", "),
+        base_at: base_at.into(),
+        oplog_slices: slices,
+        oplog_bytes: bytes,
+        namespaces: namespaces(chosen),
+        namespaces_left_out: 0,
+        bytes_left_out: 0,
+        accounts: chosen.accounts.clone(),
+        search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
+        behind: None,
+        left_out: chosen.left_out.clone(),
+        expiring: expiring(chosen),
+        remarks: warnings.chain(chosen.remarks.clone()).collect(),
+        lost: Vec::new(),
+        dropped: Vec::new(),
+        unreachable: None,
+        unchecked: Vec::new(),
+        to: shown(&request.to),
+        server: None,
+        feature_compatibility: None,
+        members: Vec::new(),
+        rules: None,
+    })
+}
+
+/// The warning for a source on Atlas, which stores search indexes outside the database.
+fn of_atlas(uri: &str) -> Option<String> {
+    let warning = "the backup has no search and vector indexes of Atlas; create them again at another target";
+    is_atlas(&redact::hosts(uri)).then(|| warning.to_owned())
+}
+
+/// The warning for an instant that is older than a repair.
+pub fn differed(set: &ReplicaSetContext, plan: &Plan) -> Option<String> {
+    let state = set.ctx.control.state();
+    let repair = state.repair_after(&set.id, plan.incarnation(), plan.until)?;
+    Some(format!(
+        "the backup of {} differed from the source until {}, possibly at this point in time too ({})",
+        set.id, repair.at.ts, repair.example
+    ))
+}
+
+/// Where a restore goes, without credentials.
+fn shown(to: &Destination) -> String {
+    match to {
+        Destination::Uri(uri) => redact::uri(uri),
+        Destination::Archive => "archive".to_owned(),
+        Destination::Dbpath(_) => "dbpath".to_owned(),
+        Destination::Cluster(targets) => {
+            let targets = targets
+                .iter()
+                .map(|(member, uri)| format!("{member}={}", redact::uri(uri)));
+            format!("a new cluster: {}", targets.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+/// What is restored, as users see it.
+pub(super) fn namespaces(chosen: &Chosen) -> Vec<PlannedNamespace> {
+    let planned = |item: &Item| {
+        let mut planned = planned_namespace(item);
+        // The request may leave some accounts out.
+        let of_kind = |prefix: &str| chosen.accounts.iter().filter(|name| name.starts_with(prefix)).count() as u64;
+        match item.kind {
+            Kind::Users => planned.documents = of_kind("user "),
+            Kind::Roles => planned.documents = of_kind("role "),
+            _ => {}
+        }
+        planned
+    };
+    chosen.items.iter().map(planned).collect()
+}
+
+fn planned_namespace(item: &Item) -> PlannedNamespace {
+    PlannedNamespace {
+        from: item.from.to_string(),
+        to: item.to.to_string(),
+        documents: item.data.as_ref().map_or(0, |data| data.documents),
+        bytes: item.data.as_ref().map_or(0, |data| data.bytes),
+        is_estimate: item.data.as_ref().is_some_and(|data| data.is_estimate),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_model::Incarnation;
+    use headwater_restore::plan::Base;
+
+    use super::*;
+
+    #[test]
+    fn a_plan_for_atlas_says_that_its_search_indexes_are_missing() {
+        assert!(of_atlas("mongodb+srv://ann:x@shop.ab1cd.mongodb.net/?retryWrites=true").is_some());
+        assert_eq!(of_atlas("mongodb://db1,db2:27018/?appName=shop.mongodb.net"), None);
+    }
+
+    #[test]
+    fn the_image_of_a_checkpoint_needs_no_oplog_up_to_its_time() {
+        let at = |n: u64| Optime::new(Ts(n), 1);
+        let image = ImageRef {
+            name: "image".to_owned(),
+            incarnation: Incarnation(1),
+            at: at(90),
+            replay_from: at(90),
+            documents: 0,
+            collections: 0,
+            logical_bytes: 0,
+            coverage: Default::default(),
+        };
+        let plan = |until| Plan {
+            base: Base {
+                name: image.name.clone(),
+                snapshot: None,
+                incarnation: Incarnation(1),
+                // The checkpoint time.
+                at: at(100),
+                documents: 0,
+                bytes: 0,
+                damaged_objects: 0,
+            },
+            until: Ts(until),
+            verbatim: false,
+        };
+        assert_eq!(oplog_until(&plan(100), &image), Ts(90));
+        assert_eq!(oplog_until(&plan(120), &image), Ts(120));
+    }
+}

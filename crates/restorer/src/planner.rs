@@ -1,0 +1,294 @@
+//! Plans the restore of a replica set or a sharded cluster: outlines the point in time, and chooses from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use headwater_backup::replica_set::scratch::scratch_in_memory;
+use headwater_backup::replica_set::{ReplicaSetContext, lost_blocks};
+use headwater_cluster::command::PinnedImage;
+use headwater_cluster::{Level, State};
+use headwater_head::LostRange;
+use headwater_model::ReplicaSetId;
+use headwater_model::ids::CONFIG_SHARD;
+use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
+use headwater_protocol::agent::Refusal;
+use headwater_restore::materialize::{Extent, PointInTimeData};
+use headwater_restore::naming::Chosen;
+use headwater_restore::plan::Plan;
+use headwater_restore::routing::catalog::Catalog;
+use headwater_restore::routing::{Merged, Repeats};
+use headwater_restore::rules::{RuleSet, Ruled};
+use headwater_restore::skipping::Skipped;
+use headwater_restore::source::Source;
+use parking_lot::Mutex;
+
+use super::catalog::{Instant, Need, Opener, resolve};
+use super::damage::{as_requested, left_out};
+use super::eras::cluster_time;
+use super::inventory::image_ref;
+use super::kept::StoredRequest;
+use super::materialize::{head_refusal, materialize};
+use super::open::Opening;
+use super::plan::{oplog_until, plan_at, view};
+use super::request::{chosen, selection};
+use super::subject::Subject;
+use super::target::{RestoreTarget, refuse_stray_database};
+use super::{PLANS, is_overtaken, whole};
+
+/// A plan.
+pub struct Planned {
+    /// What users see of it.
+    pub view: RestorePlanView,
+    /// What a target is checked against.
+    pub target: RestoreTarget,
+    /// What an order needs of it.
+    pub fixed: FixedPlan,
+}
+
+/// A request with its point in time fixed, and the images that it needs.
+#[derive(Clone)]
+pub struct FixedPlan {
+    pub(super) kept: StoredRequest,
+    pub(super) uses: BTreeMap<ReplicaSetId, PinnedImage>,
+}
+
+impl FixedPlan {
+    /// Whether no member is known to be damaged. Otherwise a new plan may choose other images, or be rejected.
+    pub fn is_undamaged(&self, state: &State) -> bool {
+        let mut known = self.uses.keys().filter_map(|set| state.integrity_of(set));
+        known.all(|known| known.damage.is_empty())
+    }
+
+    /// What users see of it, without most of its lists.
+    pub fn view(&self) -> &RestorePlanView {
+        &self.kept.view
+    }
+
+    /// Records what it may lack of the present.
+    pub fn set_behind(&mut self, behind: Option<Behind>) {
+        self.kept.view.behind = behind;
+    }
+}
+
+/// How far a plan is.
+#[derive(Default)]
+pub struct PlanProgress {
+    members: AtomicUsize,
+    read: AtomicUsize,
+}
+
+impl std::fmt::Display for PlanProgress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [members, read] = [&self.members, &self.read].map(|count| count.load(Ordering::Relaxed));
+        match (read, members.max(1)) {
+            (0, 1) => f.write_str("the oplog since the last image is being read"),
+            (read, members) if read < members => write!(f, "the oplog of {read} of {members} replica sets is read"),
+            _ => f.write_str("the oplog is read, and the collections are being checked"),
+        }
+    }
+}
+
+/// Opens members with their names, definitions and counts.
+struct Outliner<'a> {
+    request: &'a RestoreRequest,
+    progress: &'a PlanProgress,
+    skipped: Skipped,
+    /// The documents that known damage has cost, by shard.
+    lost: Mutex<Vec<(String, Vec<LostRange>)>>,
+    /// That of the replica set, or of the config servers.
+    version: Mutex<String>,
+}
+
+impl Outliner<'_> {
+    /// `shard` is empty for a replica set, and for the config servers.
+    async fn outline(&self, set: &ReplicaSetContext, plan: &Plan, shard: &str) -> Result<Arc<dyn Source>, Refusal> {
+        let data = materialize(set, plan, scratch_in_memory(set).await?, Extent::outline()).await?;
+        if shard.is_empty() {
+            data.source_version().clone_into(&mut self.version.lock());
+        }
+        if shard != CONFIG_SHARD && plan.base.is_damaged() {
+            let lost = lost_ranges(set, &data).await?;
+            self.lost.lock().push((shard.to_owned(), lost));
+        }
+        Ok(Arc::new(data))
+    }
+}
+
+async fn lost_ranges(set: &ReplicaSetContext, data: &PointInTimeData) -> Result<Vec<LostRange>, Refusal> {
+    let (mut survey, mut lost) = (lost_blocks::survey(set).await?, Vec::new());
+    for collection in data.head().collections() {
+        let holes = survey.layers(collection.layers()).await.map_err(head_refusal)?;
+        let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
+        lost.extend(LostRange::joined(holes.iter().map(range).collect()));
+    }
+    Ok(lost)
+}
+
+#[async_trait]
+impl Opener for Outliner<'_> {
+    type Data = dyn Source;
+
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<dyn Source>, Refusal> {
+        let (shard, source) = match need {
+            Need::Config => return self.outline(set, plan, "").await,
+            Need::Shard(shard, routing) => {
+                // The config servers are read by now.
+                self.progress.read.fetch_max(1, Ordering::Relaxed);
+                self.progress
+                    .members
+                    .store(routing.shards().len() + 1, Ordering::Relaxed);
+                let source = match whole::is_other_member(self.request, shard, routing) {
+                    true => Arc::new(whole::definitions(set, plan).await?),
+                    false => self.outline(set, plan, shard).await?,
+                };
+                self.progress.read.fetch_add(1, Ordering::Relaxed);
+                (shard, source)
+            }
+            Need::Earlier(shard, _) => (shard, self.outline(set, plan, shard).await?),
+        };
+        Ok(as_requested(source, shard, self.request, &self.skipped))
+    }
+}
+
+/// The outline of a subject at one point in time.
+struct Outline {
+    /// The snapshot or position by which the plans can be made again.
+    at: At,
+    /// That of the config servers first.
+    plans: Vec<(Arc<ReplicaSetContext>, Plan)>,
+    source: Arc<dyn Source>,
+    catalog: Option<Catalog<dyn Source>>,
+}
+
+impl Outliner<'_> {
+    async fn of(&self, subject: &Subject) -> Result<Outline, Refusal> {
+        let request = self.request;
+        let members = match subject {
+            Subject::Cluster(members) => members,
+            Subject::Set(set) => {
+                let plan = plan_at(set, &request.at).await?;
+                let source = as_requested(self.outline(set, &plan, "").await?, "", request, &self.skipped);
+                self.progress.read.store(1, Ordering::Relaxed);
+                return Ok(Outline {
+                    at: if plan.verbatim {
+                        request.at.clone()
+                    } else {
+                        At::Position(plan.until.into())
+                    },
+                    plans: vec![(set.clone(), plan)],
+                    source,
+                    catalog: None,
+                });
+            }
+        };
+        let at = cluster_time(members, &request.at).await?;
+        let Instant { mut catalog, at, plans } = resolve(members, &at, self).await?;
+        whole::check_new_cluster(members, request, &catalog).await?;
+        // The routing tables are read by now, where a loss is an error.
+        catalog.config = as_requested(catalog.config, "", request, &self.skipped);
+        Ok(Outline {
+            at,
+            plans,
+            source: Arc::new(Merged::new(&catalog, Repeats::Unnoticed)),
+            catalog: Some(catalog),
+        })
+    }
+}
+
+/// Plans a restore, and again if an image expires while it is read.
+pub async fn plan(subject: &Subject, request: &RestoreRequest, progress: &PlanProgress) -> Result<Planned, Refusal> {
+    // An invalid request is rejected before anything is waited for.
+    selection(request)?;
+    whole::check(subject, request)?;
+    for _ in 1..PLANS {
+        match plan_once(subject, request, progress).boxed().await {
+            Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
+            ended => return ended,
+        }
+    }
+    plan_once(subject, request, progress).boxed().await
+}
+
+async fn plan_once(subject: &Subject, request: &RestoreRequest, progress: &PlanProgress) -> Result<Planned, Refusal> {
+    progress.read.store(0, Ordering::Relaxed);
+    let outliner = Outliner {
+        request,
+        progress,
+        skipped: Skipped::of(request),
+        lost: Mutex::default(),
+        version: Mutex::default(),
+    };
+    let outline = outliner.of(subject).await?;
+    let chosen = chosen(&*outline.source, request).await?;
+    let mut view = view(request, &outline.plans, &chosen).await?;
+    if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
+        whole::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
+    }
+    let (lost, version) = (outliner.lost.into_inner(), outliner.version.into_inner());
+    let lost = lost.iter().map(|(shard, ranges)| (&**shard, &ranges[..]));
+    view.lost = left_out(lost, &chosen, request, &outliner.skipped)?;
+    refuse_stray_database(request, &chosen)?;
+    let request = RestoreRequest {
+        at: outline.at,
+        ..request.clone()
+    };
+    try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
+    let mut uses = BTreeMap::new();
+    for (set, plan) in &outline.plans {
+        let image = image_ref(set, &plan.base)?;
+        let until = oplog_until(plan, &image);
+        uses.insert(set.id.clone(), PinnedImage { image, until });
+    }
+    let kept = StoredRequest {
+        merges_by_key: subject.is_cluster() && subject.anchor().ctx.control.state().level >= Level::THIRD,
+        ..StoredRequest::new(request, view.clone(), subject.is_cluster())
+    };
+    let source = outline.source;
+    Ok(Planned {
+        view,
+        target: RestoreTarget {
+            source,
+            version,
+            chosen,
+        },
+        fixed: FixedPlan { kept, uses },
+    })
+}
+
+/// Checks the rules of a request against the definitions, and its masks against the documents. So a misspelt one stops the restore
+/// before its first write.
+async fn try_rules(
+    subject: &Subject,
+    request: &RestoreRequest,
+    (outline, version): (&dyn Source, &str),
+    chosen: &Chosen,
+    view: &mut RestorePlanView,
+) -> Result<(), Refusal> {
+    let Some(rules) = &request.rules else {
+        return Ok(());
+    };
+    let set = RuleSet::new(rules, &outline.collections(), chosen, version).map_err(Refusal::invalid)?;
+    let mut shown = set.view(rules);
+    if !set.masked().is_empty() {
+        let opening = Opening {
+            subject,
+            request,
+            restore: None,
+            scratch: scratch_in_memory(subject.anchor()).await?,
+            skipped: &Skipped::of(request),
+        };
+        let (source, _) = opening.source(Extent::Only(set.masked()), Repeats::Unnoticed).await?;
+        Ruled::new(source, set).await?.try_masks(&mut shown).await?;
+    }
+    view.remarks.splice(..0, headwater_restore::rules::remarks(request));
+    view.rules = Some(shown);
+    Ok(())
+}

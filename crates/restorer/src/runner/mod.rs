@@ -1,0 +1,329 @@
+//! The Restore child: carries out restores to running servers, one after the other, and resumes them after a crash.
+//!
+//! A restore whose target or store is not available is suspended. Its cursor is kept, so an interrupted attempt costs
+//! little; other restores get their turn, and it is retried until a user cancels it.
+//!
+//! A restore to a server runs on the thread of its actor and not in a task of its own, because the futures of the
+//! loader are not `Send` for every lifetime. It shares this thread with applying the oplog of the same replica set.
+
+mod reporter;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::{Command, Restore, RestoreState, State};
+use headwater_host::Backoff;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_protocol::admin::Destination;
+use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_restore::load::{LoadFault, Loaded, Target, load};
+use headwater_restore::rebuild::{NewCluster, rebuild};
+use headwater_restore::routing::Routing;
+use headwater_restore::source::SourceFault;
+use headwater_store::objects::tidied;
+use tokio::time::Instant;
+
+use crate::cursors;
+use crate::{is_to_archive, load_settings, old_cluster, source_of, stored_request};
+use reporter::ProgressReporter;
+
+/// The most connections to the target.
+const CONNECTIONS: u32 = 16;
+
+/// The first pause of a suspended restore; each later one is twice as long.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The longest pause. Other restores have their turn meanwhile.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// A restore that has been held up for this long is suspended if another one waits.
+const STEPS_BACK_AFTER: Duration = Duration::from_secs(10);
+/// How often to check whether a user has ended the running restore.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The work of the Restore child.
+pub struct RestoreWork {
+    set: Arc<ReplicaSetContext>,
+    resting: BTreeMap<u64, RetryAfter>,
+    tidied: bool,
+}
+
+struct RetryAfter {
+    until: Instant,
+    backoff: Backoff,
+}
+
+impl RestoreWork {
+    /// Begins without memory: the running restores are in the control state.
+    pub fn new(set: Arc<ReplicaSetContext>) -> Self {
+        RestoreWork {
+            set,
+            resting: BTreeMap::new(),
+            tidied: false,
+        }
+    }
+
+    fn is_ours(&self, id: u64, restore: &Restore) -> bool {
+        restore.replica_set == self.set.id && restore.state == RestoreState::Running && !is_to_archive(id, restore)
+    }
+
+    /// Removes temporary data of restores that ended on another node or between two attempts.
+    async fn tidy(&mut self, state: &State) {
+        if !self.tidied {
+            let removed = cursors::remove_all_but(&self.set, |id| {
+                let goes_on = |restore: &Restore| self.is_ours(id, restore) || can_resume(restore);
+                state.restores.get(&id).is_some_and(goes_on)
+            });
+            tidied("the cursors of ended restores", removed.await);
+            self.tidied = true;
+        }
+        let over: Vec<u64> = self
+            .resting
+            .keys()
+            .copied()
+            .filter(|id| !is_running(state, *id))
+            .collect();
+        for id in over {
+            self.forget(id).await;
+        }
+    }
+
+    async fn forget(&mut self, id: u64) {
+        self.resting.remove(&id);
+        headwater_backup::replica_set::scratch::remove_scratch(&self.set.ctx, id).await;
+        let state = self.set.ctx.control.state();
+        // A user may have resumed it already.
+        let goes_on = |restore: &Restore| restore.state == RestoreState::Running || can_resume(restore);
+        if !state.restores.get(&id).is_some_and(goes_on) {
+            cursors::remove(&self.set, id).await;
+        }
+    }
+
+    fn retry_later(&mut self, id: u64) {
+        let now = Instant::now();
+        let rest = self.resting.entry(id).or_insert_with(|| RetryAfter {
+            until: now,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+        });
+        rest.until = now + rest.backoff.next_pause();
+    }
+
+    /// The next restore to carry out.
+    fn next<'a>(&self, state: &'a State) -> Option<(u64, &'a Restore)> {
+        let now = Instant::now();
+        let ours = state
+            .restores
+            .iter()
+            .filter(|(id, restore)| self.is_ours(**id, restore));
+        let rested = |id: &u64| self.resting.get(id).is_none_or(|rest| rest.until <= now);
+        ours.map(|(id, restore)| (*id, restore)).find(|(id, _)| rested(id))
+    }
+
+    /// Returns once this restore has been held up for a while and another one waits; gives the reason of the delay.
+    async fn wait_for_other_restores(&self, id: u64, reporter: &ProgressReporter) -> String {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(why) = reporter.held_up_for(STEPS_BACK_AFTER) else {
+                continue;
+            };
+            let state = self.set.ctx.control.state();
+            let mut others = state.restores.iter().filter(|(other, _)| **other != id);
+            if others.any(|(other, restore)| self.is_ours(*other, restore) && !self.resting.contains_key(other)) {
+                return why;
+            }
+        }
+    }
+
+    async fn until_ended_by_a_user(&self, id: u64) {
+        while is_running(&self.set.ctx.control.state(), id) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Whether a failed restore has a cursor from which it can be resumed.
+fn can_resume(restore: &Restore) -> bool {
+    restore.state == RestoreState::Failed && !restore.cursor_json.is_empty()
+}
+
+fn is_running(state: &State, id: u64) -> bool {
+    let restore = state.restores.get(&id);
+    restore.is_some_and(|restore| restore.state == RestoreState::Running)
+}
+
+impl Work for RestoreWork {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        let (state, record) = self.set.record()?;
+        self.tidy(&state).await;
+        let Some((id, restore)) = self.next(&state) else {
+            let rested = self.resting.values().map(|rest| rest.until).min();
+            return Ok(rested.map_or(NextStep::Idle, |at| {
+                NextStep::After(at.saturating_duration_since(Instant::now()))
+            }));
+        };
+        tracing::info!(
+            restore = id,
+            "{}",
+            match restore.cursor_json.as_str() {
+                "" => "restore begins",
+                _ => "restore continues where it was interrupted",
+            }
+        );
+        let reporter = Arc::new(ProgressReporter::new(self.set.clone(), id, restore));
+        let carried = carry_out(self.set.clone(), id, restore.clone(), reporter.clone());
+        let outcome = tokio::select! {
+            biased;
+            outcome = carried => outcome,
+            why = self.wait_for_other_restores(id, &reporter) => Err(RestoreError::Passing(why)),
+            () = self.until_ended_by_a_user(id) => {
+                tracing::info!(restore = id, "restore was ended by a user");
+                self.forget(id).await;
+                return Ok(NextStep::DONE);
+            }
+        };
+        let (ended, error, loaded) = match outcome {
+            Ok(loaded) => (RestoreState::Finished, None, loaded),
+            Err(RestoreError::Passing(text)) => {
+                tracing::warn!(restore = id, error = text, "restore was interrupted; trying again");
+                self.retry_later(id);
+                // A failure does no harm. Whether a user has ended the restore is checked above.
+                if let Err(refused) = reporter.held_up(&text).await {
+                    tracing::info!(restore = id, error = %refused.message, "the error of a restore could not be recorded");
+                }
+                return Ok(NextStep::DONE);
+            }
+            Err(RestoreError::Final(text)) => (RestoreState::Failed, Some(text), Loaded::default()),
+        };
+        for line in reporter.skipped.lines() {
+            tracing::warn!(restore = id, "{line}");
+        }
+        for remark in loaded.left_out.iter().chain(&loaded.remarks) {
+            tracing::info!(restore = id, "{remark}");
+        }
+        let seconds = (self.set.ctx.host.clock.now_ms() - restore.created_ms) / 1000;
+        let progress = reporter.ended(ended, error, &loaded);
+        tracing::info!(
+            restore = id,
+            documents = progress.done_documents,
+            bytes = progress.done_bytes,
+            seconds,
+            error = progress.error,
+            "restore ended"
+        );
+        submit(
+            &self.set.ctx.control,
+            Command::UpdateRestore {
+                id,
+                epoch: record.epoch,
+                progress,
+            },
+        )
+        .await?;
+        // Only after the end is recorded: without its cursor the restore could not be resumed after a crash, and would
+        // be reported as failed.
+        self.forget(id).await;
+        Ok(NextStep::DONE)
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let set = self.set.clone();
+        Some(Box::new(move || {
+            let state = set.ctx.control.state();
+            let own = state.restores.values().filter(|restore| restore.replica_set == set.id);
+            // A target may build an index for hours, and the restore itself says what holds it up.
+            Progress {
+                achieved: own.map(|restore| restore.done_bytes).sum(),
+                activity: None,
+            }
+        }))
+    }
+}
+
+/// Why a restore stopped.
+enum RestoreError {
+    /// A later attempt, from the cursor, may succeed.
+    Passing(String),
+    /// No later attempt can succeed.
+    Final(String),
+}
+
+impl From<Refusal> for RestoreError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal.kind {
+            RefusalKind::Unavailable | RefusalKind::StoreFull => RestoreError::Passing(refusal.message),
+            _ => RestoreError::Final(refusal.message),
+        }
+    }
+}
+
+async fn carry_out(
+    set: Arc<ReplicaSetContext>,
+    id: u64,
+    restore: Restore,
+    reporter: Arc<ProgressReporter>,
+) -> Result<Loaded, RestoreError> {
+    let kept = stored_request(id, &restore)?;
+    let cursor = cursors::read(&set, id, &restore.cursor_json).await?;
+    let begun = !restore.cursor_json.is_empty();
+    let settings = |version: &str| load_settings(&kept.request, version, set.ctx.control.state().level);
+    let ended = match &kept.request.to {
+        Destination::Archive | Destination::Dbpath(_) => {
+            return Err(RestoreError::Final("the restore has no target server".into()));
+        }
+        Destination::Uri(uri) => {
+            let opened = source_of(&set, id, &restore, &reporter.skipped).await?;
+            reporter.expect(opened.chosen.bytes());
+            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&opened.version));
+            let loading = async {
+                let mut loaded = load(&*opened.source, &opened.chosen, &target, &settings, cursor, &*reporter).await?;
+                loaded.remarks.splice(..0, opened.counts().await?);
+                Ok(loaded)
+            };
+            loading.await
+        }
+        Destination::Cluster(targets) => {
+            let (old, version) = old_cluster(&set, id, &restore, &reporter.skipped).await?;
+            reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
+            let new = new_cluster(set.id.set(), &old.catalog.routing, targets, begun, &reporter).await?;
+            rebuild(&old, &new, &settings(&version), cursor, &*reporter).await
+        }
+    };
+    ended.map_err(|e| match e {
+        LoadFault::Unreachable { .. } if begun || reporter.has_saved_cursor() => RestoreError::Passing(e.to_string()),
+        LoadFault::Keep(_) | LoadFault::Source(SourceFault::Away(_)) => RestoreError::Passing(e.to_string()),
+        other => RestoreError::Final(other.to_string()),
+    })
+}
+
+/// Connects to a target. `begun` means that the connection string has worked before, so an error now, such as in DNS, may pass.
+async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Result<Target, RestoreError> {
+    let target = Target::of(reporter.set.id.deployment(), uri, CONNECTIONS).await;
+    let target = target.map_err(|e| match begun {
+        true => RestoreError::Passing(e.to_string()),
+        false => RestoreError::Final(e.to_string()),
+    })?;
+    let reporter = reporter.clone();
+    Ok(target.with_listener(Arc::new(move |why| reporter.record_progress(why))))
+}
+
+/// Connects to the members of a new cluster. `config` is the name of the config servers' replica set.
+async fn new_cluster(
+    config: &str,
+    routing: &Routing,
+    targets: &BTreeMap<String, String>,
+    begun: bool,
+    reporter: &Arc<ProgressReporter>,
+) -> Result<NewCluster, RestoreError> {
+    let (mut of_config, mut shards) = (None, BTreeMap::new());
+    for (member, uri) in targets {
+        let target = reached(uri, begun, reporter).await?;
+        match member == config {
+            true => of_config = Some(target),
+            false => _ = shards.insert(routing.shard_named(member).unwrap_or(member).to_owned(), target),
+        }
+    }
+    let config =
+        of_config.ok_or_else(|| RestoreError::Final("no target is specified for the config servers".into()))?;
+    Ok(NewCluster { config, shards })
+}

@@ -1,0 +1,178 @@
+//! Reports the progress of a restore to the control state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::command::RestoreProgress;
+use headwater_cluster::restores::{end_time, kept_remarks};
+use headwater_cluster::{Command, Restore, RestoreState};
+use headwater_node::submit::submit;
+use headwater_protocol::agent::Refusal;
+use headwater_restore::load::{Cursor, Loaded, Observer, Step};
+use headwater_restore::skipping::Skipped;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use crate::{cursors, kept_lists};
+
+/// How often progress is reported between changes of stage.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The reporter of one restore.
+#[derive(Clone)]
+pub(super) struct ProgressReporter {
+    pub(super) set: Arc<ReplicaSetContext>,
+    id: u64,
+    /// What this attempt has left out for damage.
+    pub(super) skipped: Skipped,
+    /// What earlier attempts have left out: this one does not read those ranges again.
+    skipped_before: Vec<String>,
+    reported: Arc<Mutex<ReportedProgress>>,
+    /// Locked while a report is submitted, so that an older report never arrives after a newer one.
+    in_order: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct ReportedProgress {
+    progress: RestoreProgress,
+    last: Option<Instant>,
+    held_up_since: Option<Instant>,
+}
+
+impl ProgressReporter {
+    pub(super) fn new(set: Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Self {
+        ProgressReporter {
+            set,
+            id,
+            skipped: Skipped::default(),
+            skipped_before: restore.left_out.clone(),
+            reported: Arc::new(Mutex::new(ReportedProgress {
+                progress: restore.progress(),
+                last: None,
+                held_up_since: None,
+            })),
+            in_order: Arc::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ReportedProgress> {
+        self.reported.lock()
+    }
+
+    pub(super) fn expect(&self, bytes: u64) {
+        self.lock().progress.total_bytes = bytes;
+    }
+
+    pub(super) fn has_saved_cursor(&self) -> bool {
+        !self.lock().progress.cursor_json.is_empty()
+    }
+
+    /// What all attempts have left out while they read.
+    fn lost(&self) -> Vec<String> {
+        let mut lines = self.skipped.lines();
+        lines.retain(|line| !self.skipped_before.contains(line));
+        [self.skipped_before.clone(), lines].concat()
+    }
+
+    /// The final progress of the restore.
+    pub(super) fn ended(&self, state: RestoreState, error: Option<String>, loaded: &Loaded) -> RestoreProgress {
+        let mut progress = self.lock().progress.clone();
+        progress.state = state;
+        progress.error = error;
+        progress.ended_ms = end_time(&self.set.ctx.control.state(), self.set.ctx.host.clock.now_ms());
+        let left_out = [self.lost(), loaded.left_out.clone()].concat();
+        (progress.left_out, progress.remarks) =
+            kept_lists(self.set.ctx.control.state().level, &left_out, &loaded.remarks);
+        if state == RestoreState::Finished {
+            progress.step = "finished".to_owned();
+            progress.cursor_json.clear();
+        }
+        progress
+    }
+
+    /// Reports why the restore is suspended.
+    pub(super) async fn held_up(&self, why: &str) -> Result<(), Refusal> {
+        self.lock().progress.error = Some(why.to_owned());
+        self.submit().await
+    }
+
+    /// Records why the target cannot be written to at present; `None` when it can be again.
+    pub(super) fn record_progress(&self, why: Option<&str>) {
+        {
+            let mut reported = self.lock();
+            if reported.progress.error.is_some() != why.is_some() {
+                // The next report is sent at once, since the user should see this change.
+                reported.last = None;
+            }
+            reported.held_up_since = why.map(|_| reported.held_up_since.unwrap_or_else(Instant::now));
+        }
+        self.report_if_due(|progress| progress.error = why.map(str::to_owned));
+    }
+
+    /// Why the restore is held up, if it has been for at least `span`.
+    pub(super) fn held_up_for(&self, span: Duration) -> Option<String> {
+        let reported = self.lock();
+        let is_long = reported.held_up_since.is_some_and(|since| since.elapsed() >= span);
+        reported.progress.error.clone().filter(|_| is_long)
+    }
+
+    /// Changes the progress, and reports it unless that was just done.
+    fn report_if_due(&self, change: impl FnOnce(&mut RestoreProgress)) {
+        let due = {
+            let mut reported = self.lock();
+            change(&mut reported.progress);
+            let now = Instant::now();
+            let due = reported.last.is_none_or(|last| now - last >= REPORT_INTERVAL);
+            if due {
+                reported.last = Some(now);
+            }
+            due
+        };
+        if due {
+            let this = self.clone();
+            // A lost report does no harm, since the next one follows soon.
+            drop(self.set.ctx.host.spawn(async move { this.submit().await }));
+        }
+    }
+
+    async fn submit(&self) -> Result<(), Refusal> {
+        let _in_order = self.in_order.lock().await;
+        let (_, record) = self.set.record()?;
+        let command = Command::UpdateRestore {
+            id: self.id,
+            epoch: record.epoch,
+            progress: self.lock().progress.clone(),
+        };
+        submit(&self.set.ctx.control, command).await?;
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Observer for ProgressReporter {
+    async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
+        // The cursor may have passed a lost range, which no later attempt would meet.
+        let (lost, _) = kept_remarks(&self.lost(), &[]);
+        if self.lock().progress.left_out != lost {
+            self.lock().progress.left_out = lost;
+            self.submit().await.map_err(|refusal| refusal.message)?;
+        }
+        let cursor_json = cursors::keep(&self.set, self.id, cursor).await?;
+        self.lock().progress.cursor_json = cursor_json;
+        self.submit().await.map_err(|r| r.message)
+    }
+
+    fn progress(&self, step: Step, documents: u64, bytes: u64) {
+        tracing::debug!("restore step={} documents={documents} bytes={bytes}", step.text());
+        self.report_if_due(|progress| {
+            // More documents than before have arrived, so the obstacle is gone.
+            if documents > progress.done_documents {
+                progress.error = None;
+            }
+            progress.step = step.text().to_owned();
+            progress.done_documents = documents;
+            progress.done_bytes = bytes;
+        });
+    }
+}

@@ -1,0 +1,56 @@
+//! `headwater verify restore`: rebuilds a point in time in two ways, as a restore would, and compares the results.
+
+use clap::{Args, Subcommand};
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{Failure, Outcome};
+use headwater_protocol::integrity::{CheckView, VerificationRequest};
+
+use crate::cli::deployment_name::Named;
+use crate::cli::verify::data;
+use crate::cli::{complete, past, restore};
+use crate::output::Format;
+
+/// Which point in time is rebuilt.
+#[derive(Debug, Args)]
+pub struct Tested {
+    /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
+    #[arg(add = complete::deployments())]
+    name: Option<Named>,
+    /// Point in time, as for `headwater restore` [default: random]
+    #[arg(long, allow_hyphen_values = true, add = complete::instants())]
+    at: Option<String>,
+    /// Do not wait for completion; `verify status` shows its progress
+    #[arg(long)]
+    no_wait: bool,
+}
+
+/// Former spelling of `verify restore`.
+#[derive(Debug, Subcommand)]
+#[command(before_help = "Examples with the current command names:\n  headwater verify restore shop\n")]
+pub enum RestoreVerification {
+    /// Test that a point in time can be restored: it is built in two ways, which must agree. Nothing is written to a server
+    #[command(before_help = "Examples:\n  headwater proof run shop\n  headwater proof run shop --at latest\n")]
+    Run(Tested),
+}
+
+impl Tested {
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let Tested { name, at, no_wait } = self;
+        let at = at.as_deref().map(restore::instant).transpose();
+        let at = at.map_err(|e| Failure::new(Exit::Usage, e))?;
+        let name = Named::or_only(client, name).await?;
+        let at = past::resolved(client, &name, at).await?;
+        let path = format!("/api/v1/deployments/{}/proof", name.deployment);
+        let mut asked: Vec<CheckView> = Vec::new();
+        for member in name.present_members(client).await? {
+            let request = VerificationRequest {
+                at: at.clone(),
+                replica_set: member,
+            };
+            asked.push(client.post(&path, &request).await?);
+        }
+        data::finish(client, format, asked, !no_wait).await
+    }
+}
