@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Context, Handler, Message};
 use async_trait::async_trait;
 use headwater_backup::replica_set::head_requests::{HeadOwner, ImageRequest, ReadRequest, RepairRequest};
-use headwater_backup::tasks::oplog_apply::OplogApplyWork;
+use headwater_backup::tasks::oplog_apply::OplogApplyActor;
 use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{ControlChanged, Link, Place, Role, Steps, Supervised};
-
-/// A hint: a slice of the oplog is durable.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct OplogStored;
+use crate::tree::{Link, Place, Role, Runner, Supervised};
 
 /// Requests an image.
 #[derive(Message)]
@@ -31,45 +26,18 @@ pub(crate) struct ReadHead(ReadRequest);
 #[rtype(result = "()")]
 pub(crate) struct ApplyRepair(RepairRequest);
 
-pub(crate) struct OplogApply(Steps<OplogApplyWork>);
-
-impl Actor for OplogApply {
-    type Context = Context<Self>;
-}
-
-impl Supervised for OplogApply {
+impl Supervised for OplogApplyActor {
     const NAME: &'static str = "oplog apply";
     const ROLE: Role = Role::OfDeployment;
     type Given = Arc<Owned>;
-    type Work = OplogApplyWork;
+    type Shared = ();
 
     async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let work = OplogApplyWork::build(owned.set.clone(), place.has_trouble()).await?;
-        Ok(OplogApply(Steps::new(work, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<OplogApplyWork> {
-        &mut self.0
+        OplogApplyActor::open(owned.set.clone(), place.has_trouble()).await
     }
 }
 
-impl Handler<OplogStored> for OplogApply {
-    type Result = ();
-
-    fn handle(&mut self, _: OplogStored, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-impl Handler<ControlChanged> for OplogApply {
-    type Result = ();
-
-    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-impl Handler<WriteImage> for OplogApply {
+impl Handler<WriteImage> for Runner<OplogApplyActor> {
     type Result = ();
 
     fn handle(&mut self, WriteImage(request): WriteImage, ctx: &mut Context<Self>) {
@@ -77,7 +45,7 @@ impl Handler<WriteImage> for OplogApply {
     }
 }
 
-impl Handler<ReadHead> for OplogApply {
+impl Handler<ReadHead> for Runner<OplogApplyActor> {
     type Result = ();
 
     fn handle(&mut self, ReadHead(request): ReadHead, ctx: &mut Context<Self>) {
@@ -85,7 +53,7 @@ impl Handler<ReadHead> for OplogApply {
     }
 }
 
-impl Handler<ApplyRepair> for OplogApply {
+impl Handler<ApplyRepair> for Runner<OplogApplyActor> {
     type Result = ();
 
     fn handle(&mut self, ApplyRepair(request): ApplyRepair, ctx: &mut Context<Self>) {
@@ -94,7 +62,7 @@ impl Handler<ApplyRepair> for OplogApply {
 }
 
 #[async_trait]
-impl HeadOwner for Link<OplogApply> {
+impl HeadOwner for Link<OplogApplyActor> {
     async fn write_image(&self, request: ImageRequest) {
         self.deliver(WriteImage(request)).await;
     }

@@ -9,23 +9,25 @@ use std::time::Duration;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::replica_set::head_requests::HeadOwner;
+use headwater_backup::tasks::groom::GroomActor;
+use headwater_backup::tasks::initial_sync::SyncActor;
+use headwater_backup::tasks::oplog_apply::OplogApplyActor;
+use headwater_backup::tasks::snapshot::SnapshotActor;
+use headwater_check::CheckActor;
 use headwater_cluster::ReplicaSet;
 use headwater_host::Lane;
 use headwater_model::{Epoch, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareReport};
+use headwater_restorer::runner::RestoreActor;
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
 
-use crate::deployment::check::{Check, SourceDocuments, SourceReport};
-use crate::deployment::groom::Groom;
-use crate::deployment::oplog_apply::{OplogApply, OplogStored};
-use crate::deployment::restore::Restore;
-use crate::deployment::snapshot::Snapshot;
-use crate::deployment::sync::{DocumentsFetched, SliceStored, Sync};
+use crate::deployment::check::{SourceDocuments, SourceReport};
+use crate::deployment::sync::DocumentsFetched;
 use crate::node::membership::Member;
-use crate::tree::{ControlChanged, Link, Place};
+use crate::tree::{Link, Place, Wake};
 
 /// How long the answer to a poll waits for the next order of a comparison, which usually takes a tenth of that. Without the
 /// wait, each range would cost a pause between two polls.
@@ -40,12 +42,12 @@ pub struct Owned {
     pub(super) epoch: Epoch,
     /// All its actors share a thread, so that one that was stopped never runs beside its successor.
     pub(super) lane: Lane,
-    pub(super) sync: Link<Sync>,
-    pub(super) oplog_apply: Link<OplogApply>,
-    pub(super) snapshot: Link<Snapshot>,
-    pub(super) groom: Link<Groom>,
-    pub(super) restore: Link<Restore>,
-    pub(super) check: Link<Check>,
+    pub(super) sync: Link<SyncActor>,
+    pub(super) oplog_apply: Link<OplogApplyActor>,
+    pub(super) snapshot: Link<SnapshotActor>,
+    pub(super) groom: Link<GroomActor>,
+    pub(super) restore: Link<RestoreActor>,
+    pub(super) check: Link<CheckActor>,
     pub(super) places: Mutex<Vec<Weak<Place>>>,
 }
 
@@ -55,18 +57,18 @@ impl Owned {
     }
 
     pub(super) fn control_changed(&self) {
-        self.sync.hint(ControlChanged);
-        self.oplog_apply.hint(ControlChanged);
-        self.snapshot.hint(ControlChanged);
-        self.groom.hint(ControlChanged);
-        self.restore.hint(ControlChanged);
-        self.check.hint(ControlChanged);
+        self.sync.hint(Wake);
+        self.oplog_apply.hint(Wake);
+        self.snapshot.hint(Wake);
+        self.groom.hint(Wake);
+        self.restore.hint(Wake);
+        self.check.hint(Wake);
     }
 
     /// Tells the actor that has the head of a new slice. Slices themselves pass through no mailbox.
     pub fn slice_stored(&self) {
-        self.sync.hint(SliceStored);
-        self.oplog_apply.hint(OplogStored);
+        self.sync.hint(Wake);
+        self.oplog_apply.hint(Wake);
     }
 
     /// Hands documents to the actor that asked for them. An answer to no open request is dropped.

@@ -2,31 +2,19 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context};
-use headwater_backup::tasks::retention::RetentionWork;
+use headwater_backup::tasks::retention::RetentionActor;
 use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
-pub(crate) struct Retention(Steps<RetentionWork>);
-
-impl Actor for Retention {
-    type Context = Context<Self>;
-}
-
-impl Supervised for Retention {
+impl Supervised for RetentionActor {
     const NAME: &'static str = "retention";
     const ROLE: Role = Role::OfDeployment;
     type Given = Arc<Owned>;
-    type Work = RetentionWork;
+    type Shared = ();
 
     async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let work = RetentionWork::new(owned.set.clone(), place.has_trouble());
-        Ok(Retention(Steps::new(work, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<RetentionWork> {
-        &mut self.0
+        Ok(RetentionActor::new(owned.set.clone(), place.has_trouble()))
     }
 }

@@ -2,39 +2,19 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context, Handler};
-use headwater_backup::tasks::snapshot::SnapshotWork;
+use headwater_backup::tasks::snapshot::SnapshotActor;
 use headwater_node::work::Fault;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
-pub(crate) struct Snapshot(Steps<SnapshotWork>);
-
-impl Actor for Snapshot {
-    type Context = Context<Self>;
-}
-
-impl Supervised for Snapshot {
+impl Supervised for SnapshotActor {
     const NAME: &'static str = "snapshot";
     const ROLE: Role = Role::OfDeployment;
     type Given = Arc<Owned>;
-    type Work = SnapshotWork;
+    type Shared = ();
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let work = SnapshotWork::new(owned.set.clone(), owned.head());
-        Ok(Snapshot(Steps::new(work, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<SnapshotWork> {
-        &mut self.0
-    }
-}
-
-impl Handler<ControlChanged> for Snapshot {
-    type Result = ();
-
-    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
+    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(SnapshotActor::new(owned.set.clone(), owned.head()))
     }
 }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler};
+use actix::{Context, Handler};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use headwater_backup::tasks::retention::RetentionActor;
 use headwater_cluster::ReplicaSet;
 use headwater_host::{ExitReason, TaskEnded};
 use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
@@ -17,9 +18,8 @@ use headwater_store::objects::StoreError;
 use tokio::time::Instant;
 
 use crate::deployment::ownership::{Owned, Ownership};
-use crate::deployment::retention::Retention;
 use crate::deployment::wanted::{ChildKind, wanted};
-use crate::tree::{Child, ControlChanged, Link, Place, Role, Steps, Subject, Supervised};
+use crate::tree::{Child, ControlChanged, Link, Place, Role, Runner, Subject, Supervised};
 
 /// How long a step waits for replica sets that are being opened, before it looks at the others again.
 const OPENED_WITHIN: Duration = Duration::from_millis(250);
@@ -28,49 +28,8 @@ const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How long the control state may take to show why a child was rejected as stale.
 const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 
-pub(crate) struct DeploymentSupervisor(Steps<Sets>);
-
-impl Actor for DeploymentSupervisor {
-    type Context = Context<Self>;
-}
-
-impl Supervised for DeploymentSupervisor {
-    const NAME: &'static str = "deployment supervisor";
-    const ROLE: Role = Role::OfDeployment;
-    type Given = (DeploymentName, Arc<Ownership>);
-    type Work = Sets;
-
-    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let sets = Sets {
-            name,
-            ownership,
-            place: place.clone(),
-            running: BTreeMap::new(),
-            opening: BTreeSet::new(),
-            opened: FuturesUnordered::new(),
-            failures: BTreeMap::new(),
-            is_changed: false,
-        };
-        Ok(DeploymentSupervisor(Steps::new(sets, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Sets> {
-        &mut self.0
-    }
-}
-
-impl Handler<ControlChanged> for DeploymentSupervisor {
-    type Result = ();
-
-    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.tell(ctx, |sets| sets.is_changed = true);
-    }
-}
-
-type Opened = (ReplicaSetId, Epoch, Result<Result<Arc<Owned>, StoreError>, TaskEnded>);
-
 /// The replica sets of the deployment that this node owns.
-pub(crate) struct Sets {
+pub(crate) struct DeploymentSupervisor {
     name: DeploymentName,
     ownership: Arc<Ownership>,
     place: Arc<Place>,
@@ -82,6 +41,36 @@ pub(crate) struct Sets {
     /// Whether the children have yet to hear of a change of the control state.
     is_changed: bool,
 }
+
+impl Supervised for DeploymentSupervisor {
+    const NAME: &'static str = "deployment supervisor";
+    const ROLE: Role = Role::OfDeployment;
+    type Given = (DeploymentName, Arc<Ownership>);
+    type Shared = ();
+
+    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(DeploymentSupervisor {
+            name,
+            ownership,
+            place: place.clone(),
+            running: BTreeMap::new(),
+            opening: BTreeSet::new(),
+            opened: FuturesUnordered::new(),
+            failures: BTreeMap::new(),
+            is_changed: false,
+        })
+    }
+}
+
+impl Handler<ControlChanged> for Runner<DeploymentSupervisor> {
+    type Result = ();
+
+    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
+        self.tell(ctx, |supervisor| supervisor.is_changed = true);
+    }
+}
+
+type Opened = (ReplicaSetId, Epoch, Result<Result<Arc<Owned>, StoreError>, TaskEnded>);
 
 /// The children of one replica set.
 struct Running {
@@ -125,12 +114,12 @@ fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &Place) -> Child {
         ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, given),
         ChildKind::Groom => parent.supervise(lane, set, &owned.groom, given),
         ChildKind::Restore => parent.supervise(lane, set, &owned.restore, owned.set.clone()),
-        ChildKind::Retention => parent.supervise::<Retention>(lane, set, &Link::new(&owned.set.ctx.host), given),
+        ChildKind::Retention => parent.supervise::<RetentionActor>(lane, set, &Link::new(&owned.set.ctx.host), given),
         ChildKind::Check => parent.supervise(lane, set, &owned.check, given),
     }
 }
 
-impl Sets {
+impl DeploymentSupervisor {
     fn reconcile(&mut self) {
         let state = self.ownership.member.ctx.control.state();
         let is_active = state
@@ -215,7 +204,7 @@ impl Sets {
     }
 }
 
-impl Work for Sets {
+impl Work for DeploymentSupervisor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.reconcile();
         let is_doubtful = |child: &Child| {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
 use futures::TryFutureExt;
 use headwater_cluster::Command;
 use headwater_cluster::alerts::{self, AlertInputs};
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::node::Upcall;
 use crate::notifier::Notifier;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// How often everything is checked. Ops Manager does so every minute. A large cluster without trouble waits longer, up to
 /// the ten seconds of the actor's timer, since a check asks for the status of every replica set.
@@ -26,36 +25,7 @@ const REWORD_EVERY: Duration = Duration::from_secs(60);
 /// The shortest period that services for heartbeats commonly offer.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 
-pub(crate) struct AlertMonitor(Steps<Watching>);
-
-impl Actor for AlertMonitor {
-    type Context = Context<Self>;
-}
-
-impl Supervised for AlertMonitor {
-    const NAME: &'static str = "alert monitor";
-    const ROLE: Role = Role::Auxiliary;
-    const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
-    type Given = (NodeContext, Upcall<AlertInputs>);
-    type Work = Watching;
-
-    async fn build((ctx, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let watching = Watching {
-            notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
-            next_heartbeat: Instant::now(),
-            ctx,
-            survey,
-            reworded: BTreeMap::new(),
-        };
-        Ok(AlertMonitor(Steps::new(watching, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Watching> {
-        &mut self.0
-    }
-}
-
-pub(crate) struct Watching {
+pub(crate) struct AlertMonitor {
     ctx: NodeContext,
     survey: Upcall<AlertInputs>,
     /// The alerts whose text was changed lately.
@@ -64,7 +34,25 @@ pub(crate) struct Watching {
     next_heartbeat: Instant,
 }
 
-impl Watching {
+impl Supervised for AlertMonitor {
+    const NAME: &'static str = "alert monitor";
+    const ROLE: Role = Role::Auxiliary;
+    const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
+    type Given = (NodeContext, Upcall<AlertInputs>);
+    type Shared = ();
+
+    async fn build((ctx, survey): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(AlertMonitor {
+            notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
+            next_heartbeat: Instant::now(),
+            ctx,
+            survey,
+            reworded: BTreeMap::new(),
+        })
+    }
+}
+
+impl AlertMonitor {
     /// Only a complete check gets here, so the heartbeat also stops if this actor hangs.
     fn beat(&mut self) {
         if let Some(heartbeat) = &self.ctx.tuning.channels.heartbeat
@@ -79,7 +67,7 @@ impl Watching {
     }
 }
 
-impl Work for Watching {
+impl Work for AlertMonitor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let sights = (self.survey)().await;
         let (state, now_ms) = (self.ctx.control.state(), self.ctx.now_ms());

@@ -4,21 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
 use headwater_node::context::NodeContext;
 use headwater_node::work::{Fault, NextStep, Work};
 use headwater_recovery::catalog::writer::WrittenCatalog;
 
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// How often the state is checked. Changes within this time go into one catalog. Large clusters wait longer, since a check
 /// copies every record.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct CatalogWriter(Steps<Writing>);
-
-impl Actor for CatalogWriter {
-    type Context = Context<Self>;
+pub(crate) struct CatalogWriter {
+    ctx: NodeContext,
+    written: WrittenCatalog,
 }
 
 impl Supervised for CatalogWriter {
@@ -26,26 +24,18 @@ impl Supervised for CatalogWriter {
     const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
     type Given = NodeContext;
-    type Work = Writing;
+    type Shared = ();
 
-    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(CatalogWriter(Steps::new(
-            Writing(ctx, WrittenCatalog::default()),
-            place,
-        )))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Writing> {
-        &mut self.0
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        let written = WrittenCatalog::default();
+        Ok(CatalogWriter { ctx, written })
     }
 }
 
-pub(crate) struct Writing(NodeContext, WrittenCatalog);
-
-impl Work for Writing {
+impl Work for CatalogWriter {
     async fn step(&mut self) -> Result<NextStep, Fault> {
-        Ok(match self.1.update(&self.0).await {
-            Ok(()) => NextStep::After(CHECK_EVERY * self.0.upkeep_intervals()),
+        Ok(match self.written.update(&self.ctx).await {
+            Ok(()) => NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals()),
             Err(error) => NextStep::Retry(
                 CHECK_EVERY,
                 format!("cannot write the catalog to the store; trying again: {error}"),

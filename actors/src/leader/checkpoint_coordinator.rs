@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler};
 use headwater_backup::tasks::snapshot::new_id;
 use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, Stage};
@@ -15,55 +14,31 @@ use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
 
 use crate::leader::{Leadership, submit_plan};
-use crate::tree::{ControlChanged, Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// How often it plans without a message: checkpoints become due, and their stages time out, by time alone.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct CheckpointCoordinator(Steps<Barriers>);
-
-impl Actor for CheckpointCoordinator {
-    type Context = Context<Self>;
-}
-
-impl Supervised for CheckpointCoordinator {
-    const NAME: &'static str = "checkpoint coordinator";
-    const ROLE: Role = Role::Vital;
-    type Given = (NodeContext, Arc<Leadership>);
-    type Work = Barriers;
-
-    async fn build((ctx, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(CheckpointCoordinator(Steps::new(
-            Barriers {
-                ctx,
-                leadership,
-                open: BTreeMap::new(),
-            },
-            place,
-        )))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Barriers> {
-        &mut self.0
-    }
-}
-
-impl Handler<ControlChanged> for CheckpointCoordinator {
-    type Result = ();
-
-    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-pub(crate) struct Barriers {
+pub(crate) struct CheckpointCoordinator {
     ctx: NodeContext,
     leadership: Arc<Leadership>,
     /// The stage of each open checkpoint, and since when this node has seen it there: the clocks of nodes differ.
     open: BTreeMap<(DeploymentName, SnapshotId), (Stage, Instant)>,
 }
 
-impl Barriers {
+impl Supervised for CheckpointCoordinator {
+    const NAME: &'static str = "checkpoint coordinator";
+    const ROLE: Role = Role::Vital;
+    type Given = (NodeContext, Arc<Leadership>);
+    type Shared = ();
+
+    async fn build((ctx, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        let open = BTreeMap::new();
+        Ok(CheckpointCoordinator { ctx, leadership, open })
+    }
+}
+
+impl CheckpointCoordinator {
     fn plan(&mut self) -> Vec<Command> {
         let state = self.ctx.control.state();
         let open = state.checkpoints.keys().filter_map(|name| {
@@ -84,7 +59,7 @@ impl Barriers {
     }
 }
 
-impl Work for Barriers {
+impl Work for CheckpointCoordinator {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         if self.leadership.leads_for().is_none() {
             return Ok(NextStep::After(PLAN_EVERY));

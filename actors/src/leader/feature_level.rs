@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
 use headwater_cluster::levels;
 use headwater_node::context::NodeContext;
 use headwater_node::needs::needs;
@@ -13,39 +12,29 @@ use headwater_store::release;
 
 use crate::leader::{Leadership, submit_plan};
 use crate::node::failure_detector::Peers;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// Upgrades are rare, and pings bring the versions of the others four times a second, so once a second is enough.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct FeatureLevel(Steps<Raising>);
-
-impl Actor for FeatureLevel {
-    type Context = Context<Self>;
+pub(crate) struct FeatureLevel {
+    ctx: NodeContext,
+    peers: Arc<Peers>,
+    leadership: Arc<Leadership>,
 }
 
 impl Supervised for FeatureLevel {
     const NAME: &'static str = "feature level";
     const ROLE: Role = Role::Auxiliary;
     type Given = (NodeContext, Arc<Peers>, Arc<Leadership>);
-    type Work = Raising;
+    type Shared = ();
 
-    async fn build((ctx, peers, leadership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(FeatureLevel(Steps::new(Raising { ctx, peers, leadership }, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Raising> {
-        &mut self.0
+    async fn build((ctx, peers, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(FeatureLevel { ctx, peers, leadership })
     }
 }
 
-pub(crate) struct Raising {
-    ctx: NodeContext,
-    peers: Arc<Peers>,
-    leadership: Arc<Leadership>,
-}
-
-impl Raising {
+impl FeatureLevel {
     async fn raise(&self) -> Result<(), String> {
         let control = &self.ctx.control;
         let planned = || {
@@ -70,7 +59,7 @@ impl Raising {
     }
 }
 
-impl Work for Raising {
+impl Work for FeatureLevel {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         Ok(match self.raise().await {
             Ok(()) => NextStep::After(CHECK_EVERY),

@@ -1,31 +1,197 @@
-//! The actor that extends the object locks of the stores.
+//! The actor for object locks: it extends those of everything in the stores, and records until when.
+//!
+//! Write order: every lock, then the record. A new leader starts an interrupted extension again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use actix::{Actor, Context};
+use headwater_cluster::{Command, Level, StoreLocks};
+use headwater_host::Host;
+use headwater_model::StoreUri;
 use headwater_node::context::NodeContext;
-use headwater_node::work::Fault;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_protocol::agent::Refusal;
+use headwater_store::backend::bucket::{Extension, LockRule, S3Bucket};
+use headwater_store::backend::open::StoreUris;
+use headwater_store::objects::StoreError;
+use jiff::Timestamp;
+use tokio::time::Instant;
 
-use crate::leader::locks::LockWork;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
-pub(crate) struct LockKeeper(Steps<LockWork>);
+/// How often a bucket's default retention is read, and a rejected extension is tried again. Each costs a few requests.
+const CHECK_EVERY: Duration = Duration::from_secs(300);
+/// The pause while nothing is to be done, or the bucket does not answer.
+const PAUSE: Duration = Duration::from_secs(5);
 
-impl Actor for LockKeeper {
-    type Context = Context<Self>;
+/// The buckets of blocks and oplog; no restore needs sync slices. Rejects a store that cannot lock. With `is_known`, the node
+/// has run before: a bucket that has lost its rule then raises an alert, and does not keep the backups from starting.
+pub async fn lockable(host: &Host, places: &StoreUris, is_known: bool) -> Result<Vec<S3Bucket>, String> {
+    let mut buckets = Vec::new();
+    let oplog = places.oplog.as_ref().filter(|oplog| **oplog != places.blocks);
+    for uri in [Some(&places.blocks), oplog].into_iter().flatten() {
+        let StoreUri::S3(place) = uri else {
+            return Err(format!(
+                "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn the setting off"
+            ));
+        };
+        let bucket = S3Bucket::connect(place, host).await.map_err(|e| e.to_string())?;
+        if !is_known {
+            bucket.lock_rule().await.map_err(|e| e.to_string())?;
+        }
+        buckets.push(bucket);
+    }
+    Ok(buckets)
+}
+
+pub(crate) struct LockKeeper {
+    ctx: NodeContext,
+    stores: Vec<LockedStore>,
+}
+
+struct LockedStore {
+    bucket: S3Bucket,
+    record: StoreLocks,
+    next_check: Instant,
+    next_attempt: Instant,
+    /// The extension under way, and when it began.
+    extension: Option<(Extension, i64)>,
+}
+
+impl LockedStore {
+    async fn step(&mut self, now_ms: i64) -> Result<(), StoreError> {
+        let outcome = match &mut self.extension {
+            Some((extension, began_ms)) => {
+                let since_ms = *began_ms;
+                let outcome = extension.step().await;
+                if let Ok(true) = outcome {
+                    self.record = StoreLocks {
+                        since_ms,
+                        is_extended: true,
+                        problem: None,
+                        ..self.record.clone()
+                    };
+                    self.extension = None;
+                }
+                outcome.map(drop)
+            }
+            None if Instant::now() >= self.next_check => self.check(now_ms).await,
+            None => return Ok(()),
+        };
+        match outcome {
+            Ok(()) => {}
+            Err(StoreError::Refused { detail, .. }) => (self.record.problem, self.extension) = (Some(detail), None),
+            Err(error) => return Err(error),
+        }
+        self.next_check = Instant::now() + CHECK_EVERY;
+        Ok(())
+    }
+
+    /// Reads the bucket's rule, and begins an extension if one is due.
+    async fn check(&mut self, now_ms: i64) -> Result<(), StoreError> {
+        let (rule, record) = (self.bucket.lock_rule().await, &mut self.record);
+        // Objects that were written under another rule, or under none, may lack the recorded date.
+        record.is_extended &= !matches!(rule, Err(StoreError::Refused { .. }));
+        let LockRule { mode, days } = rule?;
+        if (&mode, days) != (&record.mode, record.days) {
+            *record = StoreLocks {
+                mode,
+                days,
+                since_ms: now_ms,
+                is_extended: false,
+                ..record.clone()
+            };
+        }
+        if record.is_due(now_ms) {
+            // Some services keep whole seconds.
+            let began_ms = now_ms - now_ms % 1000;
+            let time = |ms| Timestamp::from_millisecond(ms).map_err(|e| StoreError::refused(&record.store, e));
+            let extension = self
+                .bucket
+                .extend_locks(&record.mode, time(now_ms)?, time(began_ms + record.period_ms())?);
+            self.extension = Some((extension, began_ms));
+        }
+        Ok(())
+    }
+}
+
+impl LockKeeper {
+    /// Whether there are locks to extend, or a record of them to remove.
+    pub fn is_needed(ctx: &NodeContext) -> bool {
+        !(ctx.tuning.locked_buckets.is_empty() && ctx.control.state().locks.is_empty())
+    }
+
+    /// Continues with what the control state knows of the same stores.
+    pub fn new(ctx: NodeContext) -> LockKeeper {
+        let state = ctx.control.state();
+        let stores = ctx.tuning.locked_buckets.iter().enumerate().map(|(n, bucket)| {
+            let known = state.locks.get(n).filter(|known| known.store == bucket.shown).cloned();
+            LockedStore {
+                bucket: bucket.clone(),
+                record: known.unwrap_or_else(|| StoreLocks {
+                    store: bucket.shown.clone(),
+                    since_ms: ctx.now_ms(),
+                    ..StoreLocks::default()
+                }),
+                next_check: Instant::now(),
+                next_attempt: Instant::now(),
+                extension: None,
+            }
+        });
+        LockKeeper {
+            stores: stores.collect(),
+            ctx,
+        }
+    }
+
+    async fn tend(&mut self) -> Result<(), Refusal> {
+        let mut outcome = Ok(());
+        for store in &mut self.stores {
+            let began = Instant::now();
+            if began >= store.next_attempt
+                && let Err(error) = store.step(self.ctx.now_ms()).await
+            {
+                // A bucket that times out gets a tenth of the time, so that the locks of the others are extended.
+                (store.next_attempt, outcome) = (began + began.elapsed() * 10, Err(error));
+            }
+        }
+        let records: Vec<_> = self.stores.iter().map(|store| store.record.clone()).collect();
+        let state = self.ctx.control.state();
+        if state.level >= Level::THIRD && state.locks != records {
+            submit(&self.ctx.control, Command::RecordLocks(records)).await?;
+        }
+        Ok(outcome?)
+    }
 }
 
 impl Supervised for LockKeeper {
     const NAME: &'static str = "lock keeper";
     const ROLE: Role = Role::Auxiliary;
     type Given = NodeContext;
-    type Work = LockWork;
+    type Shared = ();
 
-    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(LockKeeper(Steps::new(LockWork::new(ctx), place)))
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(LockKeeper::new(ctx))
     }
+}
 
-    fn steps(&mut self) -> &mut Steps<LockWork> {
-        &mut self.0
+impl Work for LockKeeper {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(match self.tend().await {
+            Ok(())
+                if self
+                    .stores
+                    .iter()
+                    .any(|store| store.extension.is_some() && store.next_attempt <= Instant::now()) =>
+            {
+                NextStep::DONE
+            }
+            Ok(()) => NextStep::After(PAUSE),
+            Err(refusal) => NextStep::Retry(
+                PAUSE,
+                format!("object locks cannot be extended; trying again: {}", refusal.message),
+            ),
+        })
     }
 }

@@ -6,12 +6,10 @@ mod catalog_writer;
 mod checkpoint_coordinator;
 mod copier;
 mod feature_level;
-mod lock_keeper;
-pub mod locks;
+pub mod lock_keeper;
 pub(crate) mod scheduler;
 pub(crate) mod supervisor;
-pub mod trash;
-mod trash_keeper;
+pub(crate) mod trash_keeper;
 
 use std::sync::Arc;
 use std::time::Duration;

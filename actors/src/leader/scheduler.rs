@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
 use headwater_cluster::{Command, NodeId, leases, placement};
 use headwater_model::limits;
 use headwater_node::work::{Fault, NextStep, Work};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::leader::submit_plan;
 use crate::node::Node;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Runner, Supervised};
 
 /// How often it plans without a message: leases expire, and a node becomes steady, by time alone.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
@@ -21,78 +21,50 @@ const BRIEFLY: Duration = Duration::from_millis(200);
 /// and the present one finishes it.
 const SETTLES_AFTER: Duration = Duration::from_secs(20);
 
-/// A hint: a node is lost, leaving, or back.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct HealthChanged;
-
 /// An agent has asked for orders. The reply comes once the leases that are due are granted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct AgentsChanged(pub oneshot::Sender<()>);
 
-pub(crate) struct Scheduler {
-    steps: Steps<Planning>,
-    node: Arc<Node>,
-    /// The agents that wait for the next round of grants; `None` while no round runs.
-    waiting: Option<Vec<oneshot::Sender<()>>>,
-}
-
-impl Scheduler {
+impl Runner<Scheduler> {
     /// Grants leases beside the steps, since agents ask far more often than replica sets need to be placed.
     fn grant_for(&mut self, agents: Vec<oneshot::Sender<()>>, ctx: &mut Context<Self>) {
-        let node = self.node.clone();
-        self.waiting = Some(Vec::new());
+        let node = self.given.clone();
+        self.shared = Some(Vec::new());
         let round = async move {
             // The next step reports a failure.
             let _ = grant(&node).await;
             agents.into_iter().for_each(|granted| _ = granted.send(()));
         };
         ctx.spawn(fut::wrap_future(round).map(|(), actor: &mut Self, ctx| {
-            if let Some(next) = actor.waiting.take().filter(|agents| !agents.is_empty()) {
+            if let Some(next) = actor.shared.take().filter(|agents| !agents.is_empty()) {
                 actor.grant_for(next, ctx);
             }
         }));
     }
 }
 
-impl Actor for Scheduler {
-    type Context = Context<Self>;
+pub(crate) struct Scheduler {
+    node: Arc<Node>,
 }
 
 impl Supervised for Scheduler {
     const NAME: &'static str = "scheduler";
     const ROLE: Role = Role::Vital;
-    type Given = Node;
-    type Work = Planning;
+    type Given = Arc<Node>;
+    /// The agents that wait for the next round of grants; `None` while no round runs.
+    type Shared = Option<Vec<oneshot::Sender<()>>>;
 
-    async fn build(node: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let node = Arc::new(node);
-        Ok(Scheduler {
-            steps: Steps::new(Planning(node.clone()), place),
-            node,
-            waiting: None,
-        })
-    }
-
-    fn steps(&mut self) -> &mut Steps<Planning> {
-        &mut self.steps
+    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(Scheduler { node })
     }
 }
 
-impl Handler<HealthChanged> for Scheduler {
-    type Result = ();
-
-    fn handle(&mut self, _: HealthChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-impl Handler<AgentsChanged> for Scheduler {
+impl Handler<AgentsChanged> for Runner<Scheduler> {
     type Result = ();
 
     fn handle(&mut self, AgentsChanged(granted): AgentsChanged, ctx: &mut Context<Self>) {
-        match &mut self.waiting {
+        match &mut self.shared {
             None => self.grant_for(vec![granted], ctx),
             Some(waiting) if waiting.len() < limits::MAILBOX_CAPACITY => waiting.push(granted),
             // That agent learns of its leases when it asks again.
@@ -115,12 +87,10 @@ async fn grant(node: &Node) -> Result<(), String> {
     submit_plan(&node.ctx.control, plan).await
 }
 
-pub(crate) struct Planning(Arc<Node>);
-
-impl Planning {
+impl Scheduler {
     /// Returns whether it has moved anything.
     async fn place(&self) -> Result<bool, String> {
-        let Node { ctx, peers, .. } = &*self.0;
+        let Node { ctx, peers, .. } = &*self.node;
         let state = ctx.control.state();
         let plan = placement::plan(&state, &peers.health(), ctx.tuning.node_timeouts);
         for command in &plan {
@@ -136,7 +106,7 @@ impl Planning {
     /// Finishes what a former leader began. While a change is open, a majority of both the old and the new members is needed.
     /// And a member that the control state no longer knows was removed by a leader that crashed before it took its vote away.
     async fn repair_membership(&self) {
-        let Node { ctx, leadership, .. } = &*self.0;
+        let Node { ctx, leadership, .. } = &*self.node;
         // Both are waited for only briefly, since they go on by themselves.
         let _ = tokio::time::timeout(BRIEFLY, ctx.control.finish_membership_change()).await;
         let Ok(_one_at_a_time) = leadership.voters.try_lock() else {
@@ -153,7 +123,7 @@ impl Planning {
     /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
     /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
     fn is_unreachable(&self, leading: Duration) -> bool {
-        let (ctx, seen) = (&self.0.ctx, self.0.peers.sightings());
+        let (ctx, seen) = (&self.node.ctx, self.node.peers.sightings());
         let (deaf_ms, voters) = (2 * ctx.tuning.node_timeouts.lost_ms, ctx.control.voters());
         let heard = voters
             .iter()
@@ -162,19 +132,23 @@ impl Planning {
     }
 }
 
-impl Work for Planning {
+impl Work for Scheduler {
     async fn step(&mut self) -> Result<NextStep, Fault> {
-        let Some(leading) = self.0.leadership.leads_for() else {
+        let Some(leading) = self.node.leadership.leads_for() else {
             return Ok(NextStep::After(BRIEFLY));
         };
         if self.is_unreachable(leading) {
             tracing::warn!("the other nodes do not reach this leader: it steps down");
             // In a task, since this actor is stopped as soon as the node no longer counts as the leader.
-            let control = self.0.ctx.control.clone();
-            self.0.ctx.host.spawn(async move { control.step_down().await }).await?;
+            let control = self.node.ctx.control.clone();
+            self.node
+                .ctx
+                .host
+                .spawn(async move { control.step_down().await })
+                .await?;
             return Ok(NextStep::After(BRIEFLY));
         }
-        let (placed, granted) = (self.place().await, grant(&self.0).await);
+        let (placed, granted) = (self.place().await, grant(&self.node).await);
         if leading > SETTLES_AFTER {
             self.repair_membership().await;
         }

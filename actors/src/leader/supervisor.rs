@@ -2,38 +2,38 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context};
 use headwater_cluster::alerts::AlertInputs;
-use headwater_copy::CopyWork;
+use headwater_copy::Copier;
 use headwater_host::Lane;
 use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
-use crate::leader::copier::Copier;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
-use crate::leader::locks::LockWork;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
-use crate::tree::{Child, Place, Role, Steps, Subject, Supervised};
+use crate::tree::{Child, Place, Role, Subject, Supervised};
 
-pub(crate) struct LeaderSupervisor(Steps<Children>);
-
-impl Actor for LeaderSupervisor {
-    type Context = Context<Self>;
+pub(crate) struct LeaderSupervisor {
+    _children: Vec<Child>,
 }
 
 impl Supervised for LeaderSupervisor {
     const NAME: &'static str = "leader supervisor";
     const ROLE: Role = Role::Vital;
     type Given = (Node, Upcall<AlertInputs>);
-    type Work = Children;
+    type Shared = ();
 
     async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
         let Node { ctx, leadership, .. } = &node;
         let mut children = vec![
-            place.supervise(Lane::Control, Subject::Node, &leadership.scheduler, node.clone()),
+            place.supervise(
+                Lane::Control,
+                Subject::Node,
+                &leadership.scheduler,
+                Arc::new(node.clone()),
+            ),
             place.supervise(
                 Lane::Control,
                 Subject::Node,
@@ -46,25 +46,17 @@ impl Supervised for LeaderSupervisor {
             place.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
             place.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
         ];
-        if LockWork::is_needed(ctx) {
+        if LockKeeper::is_needed(ctx) {
             children.push(place.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
         }
-        for target in CopyWork::needed(ctx) {
+        for target in Copier::needed(ctx) {
             children.push(place.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
         }
-        Ok(LeaderSupervisor(Steps::new(Children { _children: children }, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Children> {
-        &mut self.0
+        Ok(LeaderSupervisor { _children: children })
     }
 }
 
-pub(crate) struct Children {
-    _children: Vec<Child>,
-}
-
-impl Work for Children {
+impl Work for LeaderSupervisor {
     /// The children never change. The step shows that the supervisor runs.
     async fn step(&mut self) -> Result<NextStep, Fault> {
         Ok(NextStep::Idle)

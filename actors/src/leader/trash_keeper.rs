@@ -1,31 +1,134 @@
-//! The actor that makes deletions final once their delay is over.
+//! The actor for the trash: it sets the delay, counts it, and deletes the objects of purged deployments.
+//!
+//! Write order of a purge: command, objects, wrapped data key, command that they are gone. Another leader continues where
+//! this one was interrupted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use actix::{Actor, Context};
+use headwater_cluster::trash::{self, DELAY_DEFAULT_S, Span, TrashCommand};
+use headwater_cluster::{Command, Level, State};
 use headwater_node::context::NodeContext;
-use headwater_node::work::Fault;
+use headwater_node::eraser::Eraser;
+use headwater_node::history;
+use headwater_node::needs::needs;
+use headwater_node::submit::submit;
+use headwater_node::work::{Fault, NextStep, Work};
+use headwater_protocol::agent::Refusal;
+use headwater_store::objects::StoreError;
+use headwater_store::release;
+use tokio::time::Instant;
 
-use crate::leader::trash::TrashWork;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
-pub(crate) struct TrashKeeper(Steps<TrashWork>);
+/// How often the trash is checked. That takes the control state only.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a failure. A key without the right to delete fails every time, and each attempt is billed.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-impl Actor for TrashKeeper {
-    type Context = Context<Self>;
+/// Gives a new cluster its delay, and the feature level that this needs, before it serves a request. A cluster is new until
+/// its first node has reported a start, so a founder that crashes here does it again, and an upgraded cluster never does.
+pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), Refusal> {
+    let (state, level) = (ctx.control.state(), ctx.tuning.program.level);
+    let is_new = state
+        .nodes
+        .iter()
+        .map(|(id, node)| (*id, node.start))
+        .eq([(ctx.node, 0)]);
+    if !is_new || state.recoveries > 0 || !state.deployments.is_empty() || level < Level::THIRD {
+        return Ok(());
+    }
+    loop {
+        match release::announce(ctx.objects.as_ref(), &needs(level)).await {
+            Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store does not answer yet: {error}"),
+            announced => break announced?,
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+    let (nodes, seconds) = (
+        [ctx.node].into(),
+        ctx.tuning.deletion_delay_s.unwrap_or(DELAY_DEFAULT_S),
+    );
+    submit(&ctx.control, Command::RaiseLevel { level, nodes }).await?;
+    submit(&ctx.control, Command::Trash(TrashCommand::SetDelay { seconds }))
+        .await
+        .map(drop)
+}
+
+pub(crate) struct TrashKeeper {
+    ctx: NodeContext,
+    /// The span that is being measured, and its start.
+    measuring: Option<(Span, Instant)>,
+    eraser: Option<Eraser>,
+}
+
+impl TrashKeeper {
+    /// Starts without memory, so time that was measured and not counted yet is lost.
+    pub fn new(ctx: NodeContext) -> TrashKeeper {
+        TrashKeeper {
+            ctx,
+            measuring: None,
+            eraser: None,
+        }
+    }
+
+    fn span(&mut self, state: &State) -> Span {
+        let fresh = Span {
+            round: state.deletions.round,
+            last_id: state.deletions.last_id,
+            elapsed_ms: 0,
+        };
+        self.measuring.take_if(|(span, _)| span.round != fresh.round);
+        let (span, since) = *self.measuring.get_or_insert((fresh, Instant::now()));
+        let elapsed_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(0);
+        Span { elapsed_ms, ..span }
+    }
+
+    async fn tend(&mut self) -> Result<Duration, Refusal> {
+        let state = self.ctx.control.state();
+        if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.span(&state)) {
+            submit(&self.ctx.control, Command::Trash(command)).await?;
+            // The next span starts now, and not a pause later.
+            self.span(&self.ctx.control.state());
+        }
+        let Some((directory, remains)) = state.deletions.erasing.first_key_value() else {
+            return Ok(CHECK_EVERY);
+        };
+        if !history::agrees(&self.ctx, history::RECENT).await? {
+            return Ok(RETRY_AFTER);
+        }
+        let eraser = self
+            .eraser
+            .get_or_insert_with(|| Eraser::new(directory.clone(), remains.clone()));
+        if eraser.step(self.ctx.objects.as_ref()).await? {
+            let directory = eraser.directory.clone();
+            self.eraser = None;
+            tracing::info!(%directory, "the objects of a removed deployment are deleted");
+            submit(&self.ctx.control, Command::Trash(TrashCommand::Erased { directory })).await?;
+        }
+        Ok(Duration::ZERO)
+    }
 }
 
 impl Supervised for TrashKeeper {
     const NAME: &'static str = "trash keeper";
     const ROLE: Role = Role::Auxiliary;
     type Given = NodeContext;
-    type Work = TrashWork;
+    type Shared = ();
 
-    async fn build(ctx: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(TrashKeeper(Steps::new(TrashWork::new(ctx), place)))
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(TrashKeeper::new(ctx))
     }
+}
 
-    fn steps(&mut self) -> &mut Steps<TrashWork> {
-        &mut self.0
+impl Work for TrashKeeper {
+    async fn step(&mut self) -> Result<NextStep, Fault> {
+        Ok(match self.tend().await {
+            Ok(pause) => NextStep::After(pause),
+            Err(refusal) => NextStep::Retry(
+                RETRY_AFTER,
+                format!("the trash cannot be emptied; trying again: {}", refusal.message),
+            ),
+        })
     }
 }

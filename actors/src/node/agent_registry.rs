@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Context, Handler, Message};
 use headwater_cluster::alerts::Condition;
 use headwater_model::DeploymentName;
 use headwater_node::work::{Fault, NextStep, Work};
@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::leader::Leadership;
-use crate::tree::{Link, Place, Role, Steps, Supervised};
+use crate::tree::{Link, Place, Role, Runner, Supervised};
 
 /// How long the leader waits for the result of a trial: until the agent's next orders, up to 24 s for the trial, and
 /// the orders after that.
@@ -79,34 +79,25 @@ impl Agents {
     }
 }
 
-pub(crate) struct AgentRegistry(Steps<Registry>);
-
-impl Actor for AgentRegistry {
-    type Context = Context<Self>;
+pub(crate) struct AgentRegistry {
+    agents: Arc<Agents>,
+    /// The open trials, and since when they are.
+    trials: Vec<(Instant, TrySource)>,
 }
 
 impl Supervised for AgentRegistry {
     const NAME: &'static str = "agent registry";
     const ROLE: Role = Role::Vital;
     type Given = Arc<Agents>;
-    type Work = Registry;
+    type Shared = ();
 
-    async fn build(agents: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(AgentRegistry(Steps::new(
-            Registry {
-                agents,
-                trials: Vec::new(),
-            },
-            place,
-        )))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Registry> {
-        &mut self.0
+    async fn build(agents: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        let trials = Vec::new();
+        Ok(AgentRegistry { agents, trials })
     }
 }
 
-impl Handler<AgentPolled> for AgentRegistry {
+impl Handler<AgentPolled> for Runner<AgentRegistry> {
     type Result = ();
 
     fn handle(&mut self, AgentPolled(request, recorded): AgentPolled, ctx: &mut Context<Self>) {
@@ -117,7 +108,7 @@ impl Handler<AgentPolled> for AgentRegistry {
     }
 }
 
-impl Handler<TrySource> for AgentRegistry {
+impl Handler<TrySource> for Runner<AgentRegistry> {
     type Result = ();
 
     fn handle(&mut self, trial: TrySource, ctx: &mut Context<Self>) {
@@ -125,13 +116,7 @@ impl Handler<TrySource> for AgentRegistry {
     }
 }
 
-pub(crate) struct Registry {
-    agents: Arc<Agents>,
-    /// The open trials, and since when they are.
-    trials: Vec<(Instant, TrySource)>,
-}
-
-impl Registry {
+impl AgentRegistry {
     fn record(&mut self, request: OrdersRequest) {
         for tried in &request.tried {
             let is_it = |open: &SourceTrial| open.trial == tried.trial && open.deployment == tried.deployment;
@@ -158,7 +143,7 @@ impl Registry {
     }
 }
 
-impl Work for Registry {
+impl Work for AgentRegistry {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.publish_trials();
         Ok(if self.trials.is_empty() {

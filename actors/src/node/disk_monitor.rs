@@ -3,39 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
 use headwater_node::work::{Fault, NextStep, Work};
 
 use crate::node::failure_detector::Peers;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// Disks take minutes to fill, even at the quickest.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
 
-pub(crate) struct DiskMonitor(Steps<Measuring>);
-
-impl Actor for DiskMonitor {
-    type Context = Context<Self>;
-}
+pub(crate) struct DiskMonitor(Arc<Peers>);
 
 impl Supervised for DiskMonitor {
     const NAME: &'static str = "disk monitor";
     const ROLE: Role = Role::Auxiliary;
     type Given = Arc<Peers>;
-    type Work = Measuring;
+    type Shared = ();
 
-    async fn build(peers: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(DiskMonitor(Steps::new(Measuring(peers), place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Measuring> {
-        &mut self.0
+    async fn build(peers: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(DiskMonitor(peers))
     }
 }
 
-pub(crate) struct Measuring(Arc<Peers>);
-
-impl Work for Measuring {
+impl Work for DiskMonitor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let ctx = &self.0.member.ctx;
         if let Some(measure) = ctx.tuning.directories.0.clone() {

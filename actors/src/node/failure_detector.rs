@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Context, Handler, Message};
 use futures::future::{LocalBoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -19,9 +19,8 @@ use headwater_peers::sightings::Sightings;
 use tokio::sync::watch;
 
 use crate::leader::Leadership;
-use crate::leader::scheduler::HealthChanged;
 use crate::node::membership::Member;
-use crate::tree::{Link, Place, Role, Steps, Supervised};
+use crate::tree::{Link, Place, Role, Runner, Supervised, Wake};
 
 /// How often the other nodes are pinged: eight times before one counts as lost.
 const PING_EVERY: Duration = Duration::from_millis(250);
@@ -147,53 +146,6 @@ impl Peers {
 }
 
 pub(crate) struct FailureDetector {
-    steps: Steps<Pinging>,
-    peers: Arc<Peers>,
-}
-
-impl Actor for FailureDetector {
-    type Context = Context<Self>;
-}
-
-impl Supervised for FailureDetector {
-    const NAME: &'static str = "failure detector";
-    const ROLE: Role = Role::Vital;
-    type Given = (Arc<Peers>, Arc<Leadership>, Addresses);
-    type Work = Pinging;
-
-    async fn build((peers, leadership, addresses): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let pinging = Pinging {
-            peers: peers.clone(),
-            leadership,
-            pings: FuturesUnordered::new(),
-            election: FuturesUnordered::new(),
-            addresses,
-            search: FuturesUnordered::new(),
-            unfit: Vec::new(),
-        };
-        Ok(FailureDetector {
-            steps: Steps::new(pinging, place),
-            peers,
-        })
-    }
-
-    fn steps(&mut self) -> &mut Steps<Pinging> {
-        &mut self.steps
-    }
-}
-
-impl Handler<PingReceived> for FailureDetector {
-    type Result = ();
-
-    fn handle(&mut self, PingReceived(from): PingReceived, _: &mut Context<Self>) {
-        let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
-        self.peers
-            .sightings
-            .send_modify(|seen| seen.request_received(from, lost_ms));
-    }
-}
-
-pub(crate) struct Pinging {
     peers: Arc<Peers>,
     leadership: Arc<Leadership>,
     pings: FuturesUnordered<LocalBoxFuture<'static, (NodeId, Option<Pinged>)>>,
@@ -206,7 +158,36 @@ pub(crate) struct Pinging {
     unfit: Vec<NodeId>,
 }
 
-impl Pinging {
+impl Supervised for FailureDetector {
+    const NAME: &'static str = "failure detector";
+    const ROLE: Role = Role::Vital;
+    type Given = (Arc<Peers>, Arc<Leadership>, Addresses);
+    type Shared = ();
+
+    async fn build((peers, leadership, addresses): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(FailureDetector {
+            peers,
+            leadership,
+            pings: FuturesUnordered::new(),
+            election: FuturesUnordered::new(),
+            addresses,
+            search: FuturesUnordered::new(),
+            unfit: Vec::new(),
+        })
+    }
+}
+
+impl Handler<PingReceived> for Runner<FailureDetector> {
+    type Result = ();
+
+    fn handle(&mut self, PingReceived(from): PingReceived, _: &mut Context<Self>) {
+        let (peers, ..) = &self.given;
+        let lost_ms = peers.member.ctx.tuning.node_timeouts.lost_ms;
+        peers.sightings.send_modify(|seen| seen.request_received(from, lost_ms));
+    }
+}
+
+impl FailureDetector {
     fn record(&mut self, peer: NodeId, pinged: Option<Pinged>) {
         let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
         self.peers.sightings.send_modify(|seen| match pinged {
@@ -223,7 +204,7 @@ impl Pinging {
         health.retain(|_, node| node.leaving || node.is_lost(timeouts));
         if !health.keys().eq(&self.unfit) {
             self.unfit = health.into_keys().collect();
-            self.leadership.scheduler.hint(HealthChanged);
+            self.leadership.scheduler.hint(Wake);
         }
     }
 
@@ -280,7 +261,7 @@ impl Pinging {
     }
 }
 
-impl Work for Pinging {
+impl Work for FailureDetector {
     /// Pings every node, and takes the answers that arrive until the next round.
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let ctx = &self.peers.member.ctx;

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context};
 use headwater_cluster::{Command, Level, State, alerts, apply};
 use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
@@ -12,28 +11,30 @@ use tokio::time::Instant;
 use crate::leader::AlertMonitor;
 use crate::node::Node;
 use crate::notifier::Notifier;
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
 /// A fraction of the shortest `alerts.nodeDown`.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The id and the kind. All daemons use the same, so that PagerDuty opens one incident.
 const NO_LEADER: &str = "no_leader";
 
-pub(crate) struct LeaderAlarm(Steps<Watching>);
-
-impl Actor for LeaderAlarm {
-    type Context = Context<Self>;
+pub(crate) struct LeaderAlarm {
+    node: Node,
+    /// When this daemon last had a leader.
+    led: Instant,
+    own: State,
+    notifier: Notifier,
 }
 
 impl Supervised for LeaderAlarm {
     const NAME: &'static str = "leader alarm";
     const ROLE: Role = Role::Auxiliary;
     type Given = Node;
-    type Work = Watching;
+    type Shared = ();
 
-    async fn build(node: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
         let (ctx, alerts) = (&node.ctx, node.own_alerts.lock().clone());
-        let watching = Watching {
+        Ok(LeaderAlarm {
             led: Instant::now(),
             own: State {
                 cluster: ctx.tuning.cluster.clone(),
@@ -43,24 +44,11 @@ impl Supervised for LeaderAlarm {
             },
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
             node,
-        };
-        Ok(LeaderAlarm(Steps::new(watching, place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Watching> {
-        &mut self.0
+        })
     }
 }
 
-pub(crate) struct Watching {
-    node: Node,
-    /// When this daemon last had a leader.
-    led: Instant,
-    own: State,
-    notifier: Notifier,
-}
-
-impl Watching {
+impl LeaderAlarm {
     fn watch_alert_monitor(&mut self) {
         let (ctx, error) = (
             &self.node.ctx,
@@ -84,7 +72,7 @@ impl Watching {
     }
 }
 
-impl Work for Watching {
+impl Work for LeaderAlarm {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.watch_alert_monitor();
         let (ctx, id) = (&self.node.ctx, NO_LEADER.to_owned());

@@ -12,9 +12,9 @@ use headwater_model::{DeploymentName, eviction, limits};
 use headwater_node::context::NodeContext;
 use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_restorer::is_to_archive;
+use headwater_restorer::runner::RestoreActor;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::deployment::restore::Restore;
 use crate::tree::{Child, Link, Place, Subject};
 
 /// The number of a local restore is that of its node, followed by nine random digits. A cluster counts its own restores from 1.
@@ -93,7 +93,7 @@ impl LocalRestores {
             .restores
             .get(&id)
             .is_some_and(|restore| is_to_archive(id, restore));
-        let (subject, link) = (Subject::Set(set.id.clone()), Link::<Restore>::new(&self.ctx.host));
+        let (subject, link) = (Subject::Set(set.id.clone()), Link::<RestoreActor>::new(&self.ctx.host));
         let _actor = (!is_streamed).then(|| self.tree.supervise(Lane::Data(all.len()), subject, &link, set.clone()));
         all.push(Local { id, token, set, _actor });
         Ok(id)

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context, Handler};
-use headwater_cluster::{Addresses, Command, Control, NodeId, ReplicaSet, Response};
+use actix::{AsyncContext, Context, Handler};
+use headwater_cluster::{Command, NodeId, ReplicaSet, Response};
 use headwater_model::Epoch;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
@@ -18,10 +18,10 @@ use headwater_node::work::{Fault, NextStep, Work};
 use headwater_peers::rpc::{PeerRequest, ask};
 use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
 
-use crate::leader::trash::protect_new_cluster;
+use crate::leader::trash_keeper::protect_new_cluster;
 use crate::node::Duties;
 use crate::node::supervisor::NodeSupervisor;
-use crate::tree::{ControlChanged, Link, Place, Role, Steps, Supervised};
+use crate::tree::{ControlChanged, Link, Place, Role, Runner, Supervised, Wake};
 
 /// The pause before the cluster is asked again. Mostly it has no leader yet, and an election takes a few times as long.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -89,7 +89,7 @@ impl Member {
     /// Records that this node was removed from the cluster.
     pub fn remove(&self) {
         self.removed.store(true, Ordering::SeqCst);
-        self.supervisor.hint(ControlChanged);
+        self.supervisor.hint(Wake);
     }
 
     /// Whether this node was removed from the cluster.
@@ -163,7 +163,7 @@ impl Member {
         match answer? {
             Response::Started { floor } => {
                 if self.floor.set(floor).is_ok() {
-                    self.supervisor.hint(ControlChanged);
+                    self.supervisor.hint(Wake);
                 }
                 Ok(())
             }
@@ -192,57 +192,37 @@ impl Member {
 }
 
 pub(crate) struct Membership {
-    steps: Steps<Joining>,
-    addresses: Addresses,
-    control: Control,
-}
-
-impl Actor for Membership {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        // Beside the steps, which need the addresses.
-        ctx.run_interval(ADDRESSES_EVERY, |membership, _| {
-            membership.addresses.follow(&membership.control)
-        });
-    }
+    member: Arc<Member>,
+    duties: Duties,
 }
 
 impl Supervised for Membership {
     const NAME: &'static str = "membership";
     const ROLE: Role = Role::Patient;
     type Given = (Arc<Member>, Duties);
-    type Work = Joining;
+    type Shared = ();
 
-    async fn build((member, duties): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let (addresses, control) = (duties.addresses.clone(), member.ctx.control.clone());
-        addresses.follow(&control);
-        Ok(Membership {
-            steps: Steps::new(Joining { member, duties }, place),
-            addresses,
-            control,
-        })
+    async fn build((member, duties): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        duties.addresses.follow(&member.ctx.control);
+        Ok(Membership { member, duties })
     }
 
-    fn steps(&mut self) -> &mut Steps<Joining> {
-        &mut self.steps
+    fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
+        // Beside the steps, which need the addresses.
+        ctx.run_interval(ADDRESSES_EVERY, |runner, ctx| runner.handle(ControlChanged, ctx));
     }
 }
 
-impl Handler<ControlChanged> for Membership {
+impl Handler<ControlChanged> for Runner<Membership> {
     type Result = ();
 
     fn handle(&mut self, _: ControlChanged, _: &mut Context<Self>) {
-        self.addresses.follow(&self.control);
+        let (member, duties) = &self.given;
+        duties.addresses.follow(&member.ctx.control);
     }
 }
 
-pub(crate) struct Joining {
-    member: Arc<Member>,
-    duties: Duties,
-}
-
-impl Work for Joining {
+impl Work for Membership {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         Ok(match self.member.join(&self.duties).await {
             Ok(()) => NextStep::Idle,

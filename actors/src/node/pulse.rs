@@ -3,36 +3,25 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context};
 use headwater_host::Host;
 use headwater_node::work::{Fault, NextStep, Work};
 
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Supervised};
 
-pub(crate) struct Pulse(Steps<Beat>);
-
-impl Actor for Pulse {
-    type Context = Context<Self>;
-}
+pub(crate) struct Pulse(Host);
 
 impl Supervised for Pulse {
     const NAME: &'static str = "pulse";
     const ROLE: Role = Role::Vital;
     type Given = Host;
-    type Work = Beat;
+    type Shared = ();
 
-    async fn build(host: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(Pulse(Steps::new(Beat(host), place)))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Beat> {
-        &mut self.0
+    async fn build(host: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(Pulse(host))
     }
 }
 
-pub(crate) struct Beat(Host);
-
-impl Work for Beat {
+impl Work for Pulse {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         // This fails only while the process ends.
         let _ = self.0.spawn(async {}).await;

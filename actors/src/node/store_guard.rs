@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context};
+use actix::{AsyncContext, Context};
 use headwater_cluster::alerts::Condition;
 use headwater_cluster::integrity::CheckKind;
 use headwater_host::ExitReason;
@@ -20,7 +20,7 @@ use headwater_store::ownership::{self, ClusterTraces};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::tree::{Place, Role, Steps, Supervised};
+use crate::tree::{Place, Role, Runner, Supervised};
 
 /// How often the claim of the blockstore is checked: one request, and a daemon whose store was moved ends within seconds.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -57,24 +57,9 @@ impl StoreStatus {
 }
 
 pub(crate) struct StoreGuard {
-    steps: Steps<Claims>,
-    node: NodeContext,
-}
-
-impl Actor for StoreGuard {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        // Beside the steps, which may wait for that store for ever.
-        ctx.run_interval(CHECK_EVERY, |guard, _| {
-            if let Some((span, StoreTrouble::NotDurable(error))) = guard.node.store_health.trouble()
-                && span >= ENDS_AFTER
-            {
-                let text = format!("an fsync of the store failed ({error}); check its disk, and restart this daemon");
-                guard.node.host.exit.exit(ExitReason::Storage(text));
-            }
-        });
-    }
+    status: Arc<StoreStatus>,
+    separate: Vec<Arc<dyn Objects>>,
+    renewed: Instant,
 }
 
 impl Supervised for StoreGuard {
@@ -82,35 +67,32 @@ impl Supervised for StoreGuard {
     const ROLE: Role = Role::Patient;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
     type Given = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
-    type Work = Claims;
+    type Shared = ();
 
-    async fn build((status, separate): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let node = status.ctx.clone();
+    async fn build((status, separate): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        let renewed = Instant::now();
         Ok(StoreGuard {
-            steps: Steps::new(
-                Claims {
-                    status,
-                    separate,
-                    renewed: Instant::now(),
-                },
-                place,
-            ),
-            node,
+            status,
+            separate,
+            renewed,
         })
     }
 
-    fn steps(&mut self) -> &mut Steps<Claims> {
-        &mut self.steps
+    fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
+        let node = self.status.ctx.clone();
+        // Beside the steps, which may wait for that store for ever.
+        ctx.run_interval(CHECK_EVERY, move |_, _| {
+            if let Some((span, StoreTrouble::NotDurable(error))) = node.store_health.trouble()
+                && span >= ENDS_AFTER
+            {
+                let text = format!("an fsync of the store failed ({error}); check its disk, and restart this daemon");
+                node.host.exit.exit(ExitReason::Storage(text));
+            }
+        });
     }
 }
 
-pub(crate) struct Claims {
-    status: Arc<StoreStatus>,
-    separate: Vec<Arc<dyn Objects>>,
-    renewed: Instant,
-}
-
-impl Claims {
+impl StoreGuard {
     async fn check(&self, own: &str) -> Result<(), StoreError> {
         let StoreStatus { ctx, emptied } = &*self.status;
         match ownership::owner(ctx.objects.as_ref()).await? {
@@ -155,7 +137,7 @@ impl Claims {
     }
 }
 
-impl Work for Claims {
+impl Work for StoreGuard {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let own = self.status.ctx.control.state().cluster.clone();
         if own.is_empty() {

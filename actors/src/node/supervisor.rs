@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context, Handler, Message};
+use actix::{AsyncContext, Context};
 use futures::stream;
-use headwater_cluster::{Control, State};
+use headwater_cluster::State;
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, Epoch};
 use headwater_node::work::{Fault, NextStep, Work};
@@ -21,74 +21,12 @@ use crate::node::leader_alarm::LeaderAlarm;
 use crate::node::membership::Membership;
 use crate::node::store_guard::StoreGuard;
 use crate::node::{Duties, Node};
-use crate::tree::{Child, ControlChanged, Link, Place, Role, Steps, Subject, Supervised};
+use crate::tree::{Child, ControlChanged, Link, Place, Role, Runner, Subject, Supervised, Wake};
 
 /// The longest delay of a takeover after a lost hint. Nothing is computed unless something has changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A hint: this node has begun or ceased to lead.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct LeadershipChanged;
-
 pub(crate) struct NodeSupervisor {
-    steps: Steps<Children>,
-    control: Control,
-}
-
-impl Actor for NodeSupervisor {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.add_message_stream(stream::unfold(self.control.watch(), async |mut states| {
-            states.changed().await.ok().map(|()| (ControlChanged, states))
-        }));
-        ctx.add_message_stream(stream::unfold(
-            (self.control.clone(), None),
-            async |(control, known)| {
-                let term = control.led_term_after(known).await.ok()?;
-                Some((LeadershipChanged, (control, term)))
-            },
-        ));
-    }
-}
-
-impl Supervised for NodeSupervisor {
-    const NAME: &'static str = "node supervisor";
-    const ROLE: Role = Role::Vital;
-    type Given = (Node, Duties);
-    type Work = Children;
-
-    async fn build((node, duties): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
-        let control = node.ctx.control.clone();
-        Ok(NodeSupervisor {
-            steps: Steps::new(Children::start(node, duties), place),
-            control,
-        })
-    }
-
-    fn steps(&mut self) -> &mut Steps<Children> {
-        &mut self.steps
-    }
-}
-
-impl Handler<ControlChanged> for NodeSupervisor {
-    type Result = ();
-
-    fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-impl Handler<LeadershipChanged> for NodeSupervisor {
-    type Result = ();
-
-    fn handle(&mut self, _: LeadershipChanged, ctx: &mut Context<Self>) {
-        self.wake(ctx);
-    }
-}
-
-pub(crate) struct Children {
     node: Node,
     duties: Duties,
     /// The state at the last step.
@@ -102,8 +40,30 @@ pub(crate) struct Children {
     deployments: BTreeMap<DeploymentName, (Link<DeploymentSupervisor>, Child)>,
 }
 
-impl Children {
-    fn start(node: Node, duties: Duties) -> Children {
+impl Supervised for NodeSupervisor {
+    const NAME: &'static str = "node supervisor";
+    const ROLE: Role = Role::Vital;
+    type Given = (Node, Duties);
+    type Shared = ();
+
+    async fn build((node, duties): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(NodeSupervisor::start(node, duties))
+    }
+
+    fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
+        let control = self.node.ctx.control.clone();
+        ctx.add_message_stream(stream::unfold(control.watch(), async |mut states| {
+            states.changed().await.ok().map(|()| (Wake, states))
+        }));
+        ctx.add_message_stream(stream::unfold((control, None), async |(control, known)| {
+            let term = control.led_term_after(known).await.ok()?;
+            Some((Wake, (control, term)))
+        }));
+    }
+}
+
+impl NodeSupervisor {
+    fn start(node: Node, duties: Duties) -> NodeSupervisor {
         let Node {
             tree, peers, agents, ..
         } = &node;
@@ -131,7 +91,7 @@ impl Children {
         if !node.ctx.tuning.channels.all.is_empty() {
             permanent.push(tree.supervise_timer::<LeaderAlarm>(Lane::Control, node.clone()));
         }
-        Children {
+        NodeSupervisor {
             seen: node.ctx.control.state(),
             node,
             duties,
@@ -189,7 +149,7 @@ impl Children {
     }
 }
 
-impl Work for Children {
+impl Work for NodeSupervisor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let state = self.node.ctx.control.state();
         self.follow_leadership();
@@ -207,7 +167,7 @@ impl Work for Children {
                 .get(&name)
                 .is_some_and(|deployment| deployment.sharding.is_some())
             {
-                self.node.leadership.coordinator.hint(ControlChanged);
+                self.node.leadership.coordinator.hint(Wake);
             }
         }
         Ok(NextStep::After(LOOK_EVERY))

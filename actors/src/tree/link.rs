@@ -12,16 +12,18 @@ use headwater_host::{Host, Lanes};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::{Runner, Supervised};
+
 /// The pause before a request is offered again to an actor that does not run or has a full mailbox: half the shortest back-off.
 const OFFER_EVERY: Duration = Duration::from_millis(50);
 
 /// The way to an actor. Cheap to clone.
-pub(crate) struct Link<A: Actor> {
-    address: Arc<Mutex<Option<Addr<A>>>>,
+pub(crate) struct Link<A: Supervised> {
+    address: Arc<Mutex<Option<Addr<Runner<A>>>>>,
     lanes: Arc<dyn Lanes>,
 }
 
-impl<A: Actor> Clone for Link<A> {
+impl<A: Supervised> Clone for Link<A> {
     fn clone(&self) -> Self {
         Link {
             address: self.address.clone(),
@@ -30,7 +32,7 @@ impl<A: Actor> Clone for Link<A> {
     }
 }
 
-impl<A: Actor<Context = Context<A>>> Link<A> {
+impl<A: Supervised> Link<A> {
     /// A link to an actor that does not run yet.
     pub fn new(host: &Host) -> Self {
         Link {
@@ -39,13 +41,13 @@ impl<A: Actor<Context = Context<A>>> Link<A> {
         }
     }
 
-    pub(super) fn connect(&self, address: Addr<A>) {
+    pub(super) fn connect(&self, address: Addr<Runner<A>>) {
         *self.address.lock() = Some(address);
     }
 
     fn offer<M: Message<Result = ()> + Send + 'static>(&self, message: M) -> Result<(), M>
     where
-        A: Handler<M>,
+        Runner<A>: Handler<M> + Actor<Context = Context<Runner<A>>>,
     {
         match &*self.address.lock() {
             Some(_) if self.lanes.loses_message() => Ok(()),
@@ -57,7 +59,7 @@ impl<A: Actor<Context = Context<A>>> Link<A> {
     /// Sends a message that may be lost. An actor looks for work when it starts and on a slow timer, so a loss only delays it.
     pub fn hint<M: Message<Result = ()> + Send + 'static>(&self, message: M)
     where
-        A: Handler<M>,
+        Runner<A>: Handler<M> + Actor<Context = Context<Runner<A>>>,
     {
         let _ = self.offer(message);
     }
@@ -65,7 +67,7 @@ impl<A: Actor<Context = Context<A>>> Link<A> {
     /// Waits until the actor runs and its mailbox has room. The caller needs a deadline.
     pub async fn deliver<M: Message<Result = ()> + Send + 'static>(&self, mut message: M)
     where
-        A: Handler<M>,
+        Runner<A>: Handler<M> + Actor<Context = Context<Runner<A>>>,
     {
         while let Err(returned) = self.offer(message) {
             message = returned;
@@ -77,7 +79,7 @@ impl<A: Actor<Context = Context<A>>> Link<A> {
     pub async fn ask<M, T>(&self, within: Duration, request: impl FnOnce(oneshot::Sender<T>) -> M) -> Option<T>
     where
         M: Message<Result = ()> + Send + 'static,
-        A: Handler<M>,
+        Runner<A>: Handler<M> + Actor<Context = Context<Runner<A>>>,
     {
         let (answer, answered) = oneshot::channel();
         let asked = async {

@@ -3,7 +3,7 @@
 mod link;
 mod place;
 mod policy;
-mod steps;
+mod runner;
 mod supervise;
 #[cfg(test)]
 mod tests;
@@ -15,10 +15,10 @@ pub(crate) use link::Link;
 pub use place::Place;
 pub(crate) use place::Subject;
 pub(crate) use policy::Role;
-pub(crate) use steps::{Steps, Supervised};
+pub(crate) use runner::{Runner, Supervised, Wake};
 pub use supervise::Child;
 
-/// A hint: the control state has changed in a way that may concern the receiver.
+/// A hint for actors that pass it on, or act on it beside their steps: the control state has changed in a way that concerns them.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ControlChanged;

@@ -19,7 +19,7 @@ use tracing::Instrument;
 
 use super::policy::{Failures, Verdict};
 use super::watcher::Watcher;
-use super::{Link, Place, Subject, Supervised};
+use super::{Link, Place, Runner, Subject, Supervised};
 
 /// A running actor. Dropping this ends the actor and its children at their next await, which their work must tolerate.
 #[must_use = "the actor ends when this is dropped"]
@@ -106,12 +106,11 @@ async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given)
     let mut ctx = Context::new();
     ctx.set_mailbox_capacity(limits::MAILBOX_CAPACITY);
     link.connect(ctx.address());
-    let mut actor = match Watcher(None).watch(place, A::build(given, place)).await {
-        Ok(actor) => actor,
+    let runner = match Watcher(None).watch(place, A::build(given.clone(), place)).await {
+        Ok(actor) => Runner::new(actor, given, place, &mut ctx),
         Err(fault) => return fault,
     };
-    actor.wake_after(A::FIRST_STEP_AFTER, &mut ctx);
-    let mut running = ctx.into_future(actor);
+    let mut running = ctx.into_future(runner);
     if let Err(panic) = AssertUnwindSafe(&mut running).catch_unwind().await {
         // An actor handles the rest of its mailbox when it is dropped. A second panic during the first would end the process.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));

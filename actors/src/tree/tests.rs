@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler};
+use actix::{Context, Handler};
 use headwater_host::{Exit, ExitReason, Host, Lane};
 use headwater_model::limits;
 use headwater_node::metrics::Metrics;
@@ -52,10 +52,9 @@ impl Exit for Script {
     }
 }
 
-/// The script, and whether there is a gauge.
-struct Acting(Arc<Script>, bool);
+struct Scripted<const KIND: u8>(Arc<Script>);
 
-impl Work for Acting {
+impl<const KIND: u8> Work for Scripted<KIND> {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.0.steps.fetch_add(1, Ordering::Relaxed);
         let act = self.0.acts.lock().pop_front();
@@ -84,7 +83,7 @@ impl Work for Acting {
     }
 
     fn gauge(&self) -> Option<Gauge> {
-        let script = self.1.then(|| self.0.clone())?;
+        let script = (KIND != AUXILIARY).then(|| self.0.clone())?;
         Some(Box::new(move || Progress {
             achieved: script.achieved.load(Ordering::Relaxed),
             activity: Some(0),
@@ -92,35 +91,22 @@ impl Work for Acting {
     }
 }
 
-struct Scripted<const KIND: u8>(Steps<Acting>, Arc<Script>);
-
-impl<const KIND: u8> Actor for Scripted<KIND> {
-    type Context = Context<Self>;
-}
-
 impl<const KIND: u8> Supervised for Scripted<KIND> {
     const NAME: &'static str = "scripted";
     const ROLE: Role = [Role::OfDeployment, Role::Vital, Role::Auxiliary][KIND as usize];
     type Given = Arc<Script>;
-    type Work = Acting;
+    type Shared = ();
 
-    async fn build(script: Arc<Script>, place: &Arc<Place>) -> Result<Self, Fault> {
-        Ok(Scripted(
-            Steps::new(Acting(script.clone(), KIND != AUXILIARY), place),
-            script,
-        ))
-    }
-
-    fn steps(&mut self) -> &mut Steps<Acting> {
-        &mut self.0
+    async fn build(script: Arc<Script>, _: &Arc<Place>) -> Result<Self, Fault> {
+        Ok(Scripted(script))
     }
 }
 
-impl<const KIND: u8> Handler<ControlChanged> for Scripted<KIND> {
+impl<const KIND: u8> Handler<ControlChanged> for Runner<Scripted<KIND>> {
     type Result = ();
 
     fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.1.messages.fetch_add(1, Ordering::Relaxed);
+        self.given.messages.fetch_add(1, Ordering::Relaxed);
         self.wake(ctx);
     }
 }

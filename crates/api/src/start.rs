@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use headwater_actors::leader::locks::lockable;
+use headwater_actors::leader::lock_keeper::lockable;
 use headwater_actors::node::{Duties, Node};
 use headwater_actors::tree::Child;
 use headwater_cluster::alerts::Thresholds;

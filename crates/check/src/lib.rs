@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::{Command, Level, ReplicaSet, State};
@@ -32,6 +33,7 @@ use headwater_model::Phase;
 use headwater_node::submit::{ask_check, submit};
 use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
 use headwater_store::ownership;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use run::Run;
@@ -45,8 +47,8 @@ const HEALING_PAUSE: Range<Duration> = Duration::from_secs(600)..Duration::from_
 /// The pause after collections were copied. Each copy is a snapshot, so it doubles while an application keeps renaming new ones in.
 const COPY_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(600);
 
-/// The work of the Check child.
-pub struct CheckWork {
+/// The actor that verifies the backup of a replica set.
+pub struct CheckActor {
     set: Arc<ReplicaSetContext>,
     reach: Reach,
     /// When the definitions of collections were last compared with the source.
@@ -59,10 +61,10 @@ pub struct CheckWork {
     copied: Option<(Instant, Duration)>,
 }
 
-impl CheckWork {
+impl CheckActor {
     /// Begins without memory: the requested checks are in the control state.
     pub fn new(set: Arc<ReplicaSetContext>, reach: Reach) -> Self {
-        CheckWork {
+        CheckActor {
             set,
             reach,
             compared: Instant::now(),
@@ -70,6 +72,16 @@ impl CheckWork {
             healing_asked: None,
             copied: None,
         }
+    }
+
+    /// Where a running comparison waits for the agent.
+    pub fn source_reads(&self) -> Arc<SourceReads> {
+        self.reach.source.clone()
+    }
+
+    /// Changes whenever a reader meets a damaged block.
+    pub fn read_errors(&self) -> watch::Receiver<()> {
+        self.set.repository.blocks().watch_read_errors()
     }
 
     /// Requests the scheduled checks that are due.
@@ -212,7 +224,7 @@ fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
         .map(|(number, check)| (*number, check))
 }
 
-impl Work for CheckWork {
+impl Work for CheckActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         damage::record_damage_from_reads(&self.set).await?;
         if let Some(why) = self.copy_entered().await? {

@@ -58,15 +58,15 @@ fn failing(known: Option<&(i64, String)>, why: Option<&str>, now_ms: i64) -> Opt
     Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
 }
 
-/// The work of the leader for one copy.
-pub struct CopyWork {
+/// The actor that writes one copy, on the leader.
+pub struct Copier {
     ctx: NodeContext,
     target: Option<CopyTarget>,
     writer: Option<Writer>,
     job: MaybeDone<Running>,
 }
 
-impl CopyWork {
+impl Copier {
     /// What the leader needs a worker for: each copy, or `None` if it has none although the cluster has.
     pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
         match ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
@@ -76,8 +76,8 @@ impl CopyWork {
     }
 
     /// Starts without memory.
-    pub fn new(ctx: NodeContext, target: Option<CopyTarget>) -> CopyWork {
-        CopyWork {
+    pub fn new(ctx: NodeContext, target: Option<CopyTarget>) -> Copier {
+        Copier {
             ctx,
             target,
             writer: None,
@@ -168,7 +168,7 @@ impl CopyWork {
     }
 }
 
-impl Work for CopyWork {
+impl Work for Copier {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let state = self.ctx.control.state();
         if state.level < Level::THIRD || state.cluster.is_empty() {

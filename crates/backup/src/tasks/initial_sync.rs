@@ -22,8 +22,8 @@ use crate::tasks::head_store::HeadStore;
 use crate::tasks::initial_sync_merge::InitialSyncMerge;
 use crate::tasks::oplog_apply::apply_slice;
 
-/// The work of the Sync child.
-pub struct SyncWork {
+/// The actor that builds a head from an initial sync.
+pub struct SyncActor {
     set: Arc<ReplicaSetContext>,
     /// When this task took over the initial sync.
     began: Instant,
@@ -50,9 +50,9 @@ impl Asked {
     };
 }
 
-impl SyncWork {
+impl SyncActor {
     /// Begins with the phase that the control state names.
-    pub async fn build(set: Arc<ReplicaSetContext>) -> Result<Self, Fault> {
+    pub async fn open(set: Arc<ReplicaSetContext>) -> Result<Self, Fault> {
         let (_, record) = set.record()?;
         let stores = set.stores(record.incarnation).await?;
         let head = match (&record.recovery_image, record.phase) {
@@ -65,7 +65,7 @@ impl SyncWork {
             // Logged after a restart too, because the phase was announced in the log of the former process.
             tracing::info!("initial sync: {} (resumed)", record.phase.text());
         }
-        Ok(SyncWork {
+        Ok(SyncActor {
             began: Instant::now(),
             incarnation: record.incarnation,
             set,
@@ -394,7 +394,7 @@ fn no_head() -> Fault {
     Fault::Retry("the head is not open; it is opened from the last recovery image".into())
 }
 
-impl Work for SyncWork {
+impl Work for SyncActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let (_, record) = self.set.record()?;
         if record.incarnation != self.incarnation {
@@ -424,7 +424,7 @@ impl Work for SyncWork {
     }
 }
 
-impl Drop for SyncWork {
+impl Drop for SyncActor {
     fn drop(&mut self) {
         self.set.live_status.set_fetches(Vec::new());
     }

@@ -34,8 +34,8 @@ use crate::tasks::{ddl_in_progress, snapshot};
 /// The most slices that one step applies, so that requests for images never wait long.
 const SLICES_A_STEP: usize = 8;
 
-/// The work of the OplogApply child.
-pub struct OplogApplyWork {
+/// The actor that owns a head, and keeps it current.
+pub struct OplogApplyActor {
     set: Arc<ReplicaSetContext>,
     head: HeadStore,
     watch: SourceWatch,
@@ -91,9 +91,9 @@ async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> R
     }
 }
 
-impl OplogApplyWork {
+impl OplogApplyActor {
     /// Opens the head from the last recovery image. `is_retry`: the former head failed.
-    pub async fn build(set: Arc<ReplicaSetContext>, is_retry: bool) -> Result<Self, Fault> {
+    pub async fn open(set: Arc<ReplicaSetContext>, is_retry: bool) -> Result<Self, Fault> {
         let (_, record) = set.record()?;
         let recovery_image = record
             .recovery_image
@@ -106,7 +106,7 @@ impl OplogApplyWork {
         set.live_status.set_applied(head.incarnation, applied);
         let reader = stores.oplog.read(applied);
         let recovery_image_ms = set.ctx.host.clock.now_ms();
-        Ok(OplogApplyWork {
+        Ok(OplogApplyActor {
             window: WindowImages::new(&set, &stores.oplog, recovery_image.incarnation, applied),
             set,
             head,
@@ -456,7 +456,7 @@ pub fn apply_slice(
     Ok(())
 }
 
-impl Work for OplogApplyWork {
+impl Work for OplogApplyActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.require_repairs()?;
         let (mut pace, mut has_applied) = (NextStep::Idle, false);

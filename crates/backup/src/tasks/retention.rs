@@ -30,8 +30,8 @@ use crate::replica_set::ReplicaSetContext;
 /// If nothing of an archive was read for this long, its reader is gone.
 const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
 
-/// The work of the Retention child.
-pub struct RetentionWork {
+/// The actor that removes expired snapshots and oplog.
+pub struct RetentionActor {
     set: Arc<ReplicaSetContext>,
     oplog: Instant,
     /// How many bytes of each archive were read, and when that number was first seen.
@@ -49,12 +49,12 @@ fn is_streamed(restore: &Restore) -> bool {
     serde_json::from_str(&restore.request_json).is_ok_and(|Stored { request }| request.to.is_streamed())
 }
 
-impl RetentionWork {
+impl RetentionActor {
     /// Begins without memory. `is_retry`: the former work failed, so everything is due at once.
     pub fn new(set: Arc<ReplicaSetContext>, is_retry: bool) -> Self {
         let now = Instant::now();
         let oplog = now + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
-        RetentionWork {
+        RetentionActor {
             set,
             oplog,
             archives: BTreeMap::new(),
@@ -251,7 +251,7 @@ impl RetentionWork {
     }
 }
 
-impl Work for RetentionWork {
+impl Work for RetentionActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let now = Instant::now();
         // These read the control state only, so every step of the actor's timer can afford them.

@@ -25,16 +25,16 @@ const FIRST: &str = "sync";
 /// The reason recorded for scheduled snapshots.
 const SCHEDULED: &str = "schedule";
 
-/// The work of the Snapshot child.
-pub struct SnapshotWork {
+/// The actor that takes the snapshots of a replica set.
+pub struct SnapshotActor {
     set: Arc<ReplicaSetContext>,
     head: Arc<dyn HeadOwner>,
 }
 
-impl SnapshotWork {
+impl SnapshotActor {
     /// Begins without memory: the requested snapshots are in the control state.
     pub fn new(set: Arc<ReplicaSetContext>, head: Arc<dyn HeadOwner>) -> Self {
-        SnapshotWork { set, head }
+        SnapshotActor { set, head }
     }
 
     /// Requests the snapshots that are due: the first of an incarnation, then one per interval.
@@ -149,7 +149,7 @@ pub fn new_id(host: &Host) -> Result<SnapshotId, Fault> {
     SnapshotId::new(&format!("{second}-{:02x}{:02x}", random[0], random[1])).map_err(|e| Fault::Retry(e.to_string()))
 }
 
-impl Work for SnapshotWork {
+impl Work for SnapshotActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         self.request_due().await?;
         let (state, record) = self.set.record()?;

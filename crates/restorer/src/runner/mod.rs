@@ -42,8 +42,8 @@ const STEPS_BACK_AFTER: Duration = Duration::from_secs(10);
 /// How often to check whether a user has ended the running restore.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The work of the Restore child.
-pub struct RestoreWork {
+/// The actor that restores a replica set to servers.
+pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
     resting: BTreeMap<u64, RetryAfter>,
     tidied: bool,
@@ -54,10 +54,10 @@ struct RetryAfter {
     backoff: Backoff,
 }
 
-impl RestoreWork {
+impl RestoreActor {
     /// Begins without memory: the running restores are in the control state.
     pub fn new(set: Arc<ReplicaSetContext>) -> Self {
-        RestoreWork {
+        RestoreActor {
             set,
             resting: BTreeMap::new(),
             tidied: false,
@@ -152,7 +152,7 @@ fn is_running(state: &State, id: u64) -> bool {
     restore.is_some_and(|restore| restore.state == RestoreState::Running)
 }
 
-impl Work for RestoreWork {
+impl Work for RestoreActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let (state, record) = self.set.record()?;
         self.tidy(&state).await;

@@ -25,8 +25,8 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::HeadOwner;
 use when::{Decision, GroomInputs};
 
-/// The work of the Groom child.
-pub struct GroomWork {
+/// The actor that removes what nothing of a replica set refers to.
+pub struct GroomActor {
     set: Arc<ReplicaSetContext>,
     head: Arc<dyn HeadOwner>,
     next: Instant,
@@ -36,11 +36,11 @@ pub struct GroomWork {
     next_removal: Instant,
 }
 
-impl GroomWork {
+impl GroomActor {
     /// Begins without memory. `is_retry`: the former work failed, so a round is due at once.
     pub fn new(set: Arc<ReplicaSetContext>, head: Arc<dyn HeadOwner>, is_retry: bool) -> Self {
         let next = Instant::now() + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
-        GroomWork {
+        GroomActor {
             set,
             head,
             next,
@@ -148,7 +148,7 @@ async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[S
     Ok(())
 }
 
-impl Work for GroomWork {
+impl Work for GroomActor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let (state, record) = self.set.record()?;
         let asked = state.grooms.get(&self.set.id).and_then(|grooming| grooming.asked);

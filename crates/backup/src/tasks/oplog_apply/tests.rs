@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::replica_set::head_requests::WrittenImage;
 use crate::replica_set::ingest::tests::{COLLECTION, at, begin, raise_level, register, registered, slice};
-use crate::tasks::initial_sync::SyncWork;
+use crate::tasks::initial_sync::SyncActor;
 use crate::tasks::window_images;
 
 async fn after_transfer() -> Arc<ReplicaSetContext> {
@@ -29,18 +29,18 @@ async fn after_transfer() -> Arc<ReplicaSetContext> {
     set
 }
 
-async fn after_initial_sync() -> OplogApplyWork {
+async fn after_initial_sync() -> OplogApplyActor {
     let set = after_transfer().await;
-    let mut sync = SyncWork::build(set.clone()).await.unwrap();
+    let mut sync = SyncActor::open(set.clone()).await.unwrap();
     while set.record().unwrap().1.phase != Phase::Complete {
         sync.step().await.unwrap();
     }
     // A replica set has one head at a time.
     drop(sync);
-    OplogApplyWork::build(set, false).await.unwrap()
+    OplogApplyActor::open(set, false).await.unwrap()
 }
 
-async fn store_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
+async fn store_entry(work: &OplogApplyActor, mut entry: RawDocumentBuf) {
     let tip = work.oplog.tip().await.unwrap().unwrap();
     let time = tip.after.ts.seconds() + 1;
     let header = OplogSliceHeader {
@@ -59,7 +59,7 @@ async fn store_entry(work: &OplogApplyWork, mut entry: RawDocumentBuf) {
     work.set.oplog_slice(frame).await.unwrap();
 }
 
-fn request_image(work: &mut OplogApplyWork, is_snapshot: bool) -> oneshot::Receiver<WrittenImage> {
+fn request_image(work: &mut OplogApplyActor, is_snapshot: bool) -> oneshot::Receiver<WrittenImage> {
     let (at_least, (answer, image)) = (at(6).ts, oneshot::channel());
     work.request_image(ImageRequest {
         at_least,
@@ -69,7 +69,7 @@ fn request_image(work: &mut OplogApplyWork, is_snapshot: bool) -> oneshot::Recei
     image
 }
 
-async fn requested_image(work: &mut OplogApplyWork, is_snapshot: bool) -> WrittenImage {
+async fn requested_image(work: &mut OplogApplyActor, is_snapshot: bool) -> WrittenImage {
     let mut image = request_image(work, is_snapshot);
     loop {
         work.step().await.unwrap();
@@ -164,7 +164,7 @@ async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_s
     drop(work);
 
     // The head is built again, and meets that entry just after the user has ordered a resync.
-    let mut work = OplogApplyWork::build(set.clone(), true).await.unwrap();
+    let mut work = OplogApplyActor::open(set.clone(), true).await.unwrap();
     set.start_incarnation(former).await.unwrap();
     assert!(matches!(work.step().await, Err(Fault::Blocked(_))));
     let (_, record) = set.record().unwrap();
@@ -176,7 +176,7 @@ async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_s
 #[tokio::test]
 async fn a_former_sync_does_not_end_the_transfer_of_the_next_incarnation() {
     let set = after_transfer().await;
-    let mut sync = SyncWork::build(set.clone()).await.unwrap();
+    let mut sync = SyncActor::open(set.clone()).await.unwrap();
     let former = set.record().unwrap().1.incarnation;
     set.start_incarnation(former).await.unwrap();
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
@@ -188,7 +188,7 @@ async fn a_former_sync_does_not_end_the_transfer_of_the_next_incarnation() {
 }
 
 /// Applies the entry one interval later, and returns whether a recovery image has it then.
-async fn gets_an_image(work: &mut OplogApplyWork, entry: &RawDocumentBuf) -> bool {
+async fn gets_an_image(work: &mut OplogApplyActor, entry: &RawDocumentBuf) -> bool {
     store_entry(work, entry.clone()).await;
     work.recovery_image_ms -= work.set.ctx.tuning.recovery_image_seconds as i64 * 1000;
     work.step().await.unwrap();
