@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
 use crate::codec::{Shape, Stored};
+use crate::records::alerts::AlertKind;
 use crate::records::audit::AuditEntry;
 use crate::records::balancer::BalancerStep;
 use crate::records::catalog::CatalogEntry;
@@ -384,8 +385,8 @@ pub enum Command {
     BeginAlert {
         /// Derived from the problem, so that one problem has one alert.
         id: String,
-        /// One of [`crate::alerts::KINDS`].
-        kind: String,
+        /// Its kind.
+        kind: AlertKind,
         /// What it is about.
         subject: String,
         /// For people, with the cure.

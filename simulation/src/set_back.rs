@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_cluster::history::HISTORY_DIFFERS;
+use headwater_cluster::alerts::AlertKind;
 use headwater_model::{BackupState, SnapshotId, Ts};
 use headwater_protocol::admin::{Status, Timeline};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
@@ -225,7 +225,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         let other = &world.daemons[if some_daemon == 1 { 2 } else { 1 }];
         other.borrow_mut().kill(rng.r#gen());
     } else {
-        pager.until(AlertEvent::Begin, HISTORY_DIFFERS).await?;
+        pager.until(AlertEvent::Begin, AlertKind::HistoryDiffers.name()).await?;
         let daemon = world.daemons[some_daemon].clone();
         World::bounce_daemon(daemon, parts.clone(), rng.r#gen(), Duration::from_secs(5)).await;
     }
@@ -251,7 +251,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
         };
         let done = user_actions::ask_for::<Reclaimed>(world, 0, UserRequest::Reclaim(request)).await;
         done.ok_or_else(|| failed("the store is not reclaimed"))?;
-        pager.until(AlertEvent::End, HISTORY_DIFFERS).await?;
+        pager.until(AlertEvent::End, AlertKind::HistoryDiffers.name()).await?;
     }
     let last = work(world).await?;
     if fault == Fault::StoreInUse {

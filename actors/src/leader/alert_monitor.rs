@@ -71,10 +71,10 @@ impl Work for AlertMonitor {
     async fn step(&mut self) -> Result<NextStep, Fault> {
         let sights = (self.survey)().await;
         let (state, now_ms) = (self.ctx.control.state(), self.ctx.now_ms());
-        let troubles = alerts::evaluate(&state, &sights, &self.ctx.tuning.thresholds, now_ms);
+        let problems = alerts::evaluate(&state, &sights, &self.ctx.tuning.thresholds, now_ms);
         self.reworded.retain(|_, when| when.elapsed() < REWORD_EVERY);
         let mut next = NextStep::After(CHECK_EVERY);
-        for command in alerts::plan(&state, &sights, &troubles, now_ms) {
+        for command in alerts::plan(&state, &sights, &problems, now_ms) {
             match &command {
                 Command::BeginAlert { id, text, .. } => tracing::warn!(alert = id, "{text}"),
                 Command::EndAlert { id, .. } => tracing::info!(alert = id, "an alert ended"),
@@ -99,7 +99,7 @@ impl Work for AlertMonitor {
         }
         if next == NextStep::After(CHECK_EVERY) {
             self.beat();
-            if troubles.is_empty() {
+            if problems.is_empty() {
                 next = NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals());
             }
         }

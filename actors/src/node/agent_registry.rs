@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Context, Handler, Message};
-use headwater_cluster::alerts::Condition;
+use headwater_cluster::alerts::Problem;
 use headwater_model::DeploymentName;
 use headwater_node::work::{Fault, NextStep, Work};
 use headwater_peers::agents::KnownAgents;
@@ -72,7 +72,7 @@ impl Agents {
     }
 
     /// See [`KnownAgents::unopened`].
-    pub fn unopened(&self) -> BTreeMap<DeploymentName, Vec<Condition>> {
+    pub fn unopened(&self) -> BTreeMap<DeploymentName, Vec<Problem>> {
         let ctx = &self.leadership.member.ctx;
         self.known()
             .unopened(&ctx.control.state(), self.leadership.leads_for(), ctx.now_ms())

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_cluster::alerts::Problem;
 use headwater_cluster::{Command, Level, State, alerts, apply};
 use headwater_node::work::{Fault, NextStep, Work};
 use tokio::time::Instant;
@@ -54,17 +55,11 @@ impl LeaderAlarm {
             &self.node.ctx,
             self.node.tree.failing_auxiliaries().remove(AlertMonitor::NAME),
         );
-        let trouble = alerts::actor_failing(ctx.node, AlertMonitor::NAME, error.as_deref().unwrap_or_default());
+        let problem = alerts::actor_failing(ctx.node, AlertMonitor::NAME, error.as_deref().unwrap_or_default());
         let command = match error {
-            Some(_) => Command::BeginAlert {
-                id: trouble.id,
-                kind: trouble.kind,
-                subject: trouble.subject,
-                text: trouble.text,
-                begun_ms: ctx.now_ms(),
-            },
+            Some(_) => problem.begin_alert(ctx.now_ms()),
             None => Command::EndAlert {
-                id: trouble.id,
+                id: problem.id(),
                 ended_ms: ctx.now_ms(),
             },
         };
@@ -87,22 +82,16 @@ impl Work for LeaderAlarm {
             );
         } else if self.led.elapsed().as_secs() >= ctx.tuning.thresholds.node_down_s {
             let text = format!(
-                "the cluster: node {} cannot find a leader, so backups are at risk and other alerts may not be sent: \
-                 start the other daemons, or check the network between them. If most are permanently lost, run \
-                 `headwater cluster recover`",
+                "node {} cannot find a leader, so backups are at risk and other alerts may not be sent: start the other \
+                 daemons, or check the network between them. If most are permanently lost, run `headwater cluster recover`",
                 ctx.node
             );
-            let (kind, begun_ms) = (id.clone(), ctx.now_ms() - self.led.elapsed().as_millis() as i64);
-            apply(
-                &mut self.own,
-                &Command::BeginAlert {
-                    id,
-                    kind,
-                    subject: "the cluster".to_owned(),
-                    text,
-                    begun_ms,
-                },
-            );
+            let problem = Problem {
+                key: Some(String::new()),
+                ..Problem::of(NO_LEADER.into(), "the cluster".to_owned(), &text)
+            };
+            let begun_ms = ctx.now_ms() - self.led.elapsed().as_millis() as i64;
+            apply(&mut self.own, &problem.begin_alert(begun_ms));
         }
         // The copy has the alert before any channel does.
         self.node.own_alerts.lock().clone_from(&self.own.alerts);

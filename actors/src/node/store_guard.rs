@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context};
-use headwater_cluster::alerts::Condition;
+use headwater_cluster::alerts::Problem;
 use headwater_cluster::integrity::CheckKind;
 use headwater_host::ExitReason;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::ask_checks;
 use headwater_node::work::{Fault, NextStep, Work};
-use headwater_node::{history, store_conditions};
+use headwater_node::{history, store_problems};
 use headwater_store::health::StoreTrouble;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership::{self, ClusterTraces};
@@ -51,8 +51,8 @@ impl StoreStatus {
     }
 
     /// The conditions that the store causes.
-    pub fn conditions(&self) -> Vec<Condition> {
-        store_conditions::conditions(&self.ctx, *self.emptied.borrow())
+    pub fn problems(&self) -> Vec<Problem> {
+        store_problems::problems(&self.ctx, *self.emptied.borrow())
     }
 }
 

@@ -2,20 +2,22 @@
 
 use headwater_model::{eviction, limits};
 
-use crate::records::alerts::{Alert, deployment_of_subject};
+use crate::records::alerts::{Alert, AlertKind, deployment_of_subject};
 use crate::records::levels::Level;
 use crate::records::response::{Answer, RefusalKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
-pub(crate) fn begin(state: &mut State, id: &str, kind: &str, subject: &str, text: &str, begun_ms: i64) -> Answer {
+pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str, text: &str, begun_ms: i64) -> Answer {
     match state.alerts.get(id) {
         Some(there) if there.ended_ms.is_none() => return Ok(Response::Done),
         // The same command may come again after the alert has ended, and must not open it again.
         Some(there) if there.begun_ms == begun_ms => return Ok(Response::Done),
         _ => {}
     }
-    if text.len() > limits::PROBLEM_MAX_BYTES || id.len() + kind.len() + subject.len() > limits::ALERT_ID_MAX_BYTES {
+    if text.len() > limits::PROBLEM_MAX_BYTES
+        || id.len() + kind.name().len() + subject.len() > limits::ALERT_ID_MAX_BYTES
+    {
         return Err(Response::refused(
             RefusalKind::Limit,
             "the text of an alert is too long",
@@ -103,7 +105,7 @@ mod tests {
     #[test]
     fn a_failed_notification_is_sent_again_and_keeps_its_reason() {
         let mut state = State::default();
-        assert!(begin(&mut state, "a", "damage", "shop/rs0", "text", 5).is_ok());
+        assert!(begin(&mut state, "a", &AlertKind::Damage, "shop/rs0", "text", 5).is_ok());
         let mut deliver = |begun_ms, end, failure| {
             assert!(super::mark_delivered(&mut state, "a", begun_ms, end, failure).is_ok());
             let alert = &state.alerts["a"];

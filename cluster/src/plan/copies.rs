@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::command::{Command, CopyCommand};
-use crate::records::alerts::COPY_ENDED;
+use crate::plan::alerts::Problem;
+use crate::records::alerts::AlertKind;
 use crate::records::nodes::NodeId;
 use crate::state::State;
 
@@ -47,16 +48,16 @@ pub fn configure(
         };
         let Some(reason) = with_it.or_else(silent) else {
             // The alert comes first, so that a crash cannot end the copy in silence.
-            commands.push(Command::BeginAlert {
-                id: format!("{COPY_ENDED}:{name}"),
-                kind: COPY_ENDED.to_owned(),
-                subject: format!("copy {name}"),
-                text: format!(
-                    "copy {name}: nothing is copied to {store} any more, since no daemon has it in store.copies. Its backups \
-                     stay there. If that is intended, run `headwater alerts ack {COPY_ENDED}:{name}`"
-                ),
-                begun_ms: now_ms,
-            });
+            let reason = format!(
+                "nothing is copied to {store} any more, since no daemon has it in store.copies. Its backups stay there. If that \
+                 is intended, run `headwater alerts ack {}:{name}`",
+                AlertKind::CopyEnded
+            );
+            let ended = Problem {
+                key: Some(name.clone()),
+                ..Problem::of(AlertKind::CopyEnded, format!("copy {name}"), &reason)
+            };
+            commands.push(ended.begin_alert(now_ms));
             continue;
         };
         copies.insert(name.clone(), (store.clone(), copy.interval_s));

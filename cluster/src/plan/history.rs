@@ -2,12 +2,10 @@
 
 use headwater_model::BackupState;
 
-use super::alerts::Condition;
+use super::alerts::Problem;
+use crate::records::alerts::AlertKind;
 use crate::records::history::{DisagreementKind, History, StoreHistory, StoreName};
 use crate::state::State;
-
-/// The kind of the alert.
-pub const HISTORY_DIFFERS: &str = "history_differs";
 
 /// What a listing of a store has shown.
 #[derive(Clone, Debug, Default)]
@@ -76,12 +74,12 @@ pub fn describe(state: &State, store: &StoreName, kind: DisagreementKind) -> Str
     }
 }
 
-/// The subject of the first store in [`conditions`].
+/// The subject of the first store in [`problems`].
 pub const FIRST_STORE: &str = "the store";
 
 /// The disagreements that keep every backup from being protected, each with the subject of its alert. A copy that another
 /// cluster has is only a problem of that copy.
-pub fn conditions(state: &State) -> impl Iterator<Item = (String, Condition)> {
+pub fn problems(state: &State) -> impl Iterator<Item = Problem> {
     state.history.stores.iter().filter_map(|(store, known)| {
         let found = known.disagreement.as_ref()?;
         let subject = match store {
@@ -89,13 +87,14 @@ pub fn conditions(state: &State) -> impl Iterator<Item = (String, Condition)> {
             StoreName::Copy(_) if found.kind == DisagreementKind::OtherWriter => return None,
             StoreName::Copy(name) => format!("copy {name}"),
         };
-        let condition = Condition {
+        Some(Problem {
             state: BackupState::Damaged,
-            kind: HISTORY_DIFFERS.to_owned(),
+            kind: AlertKind::HistoryDiffers,
+            subject,
+            key: None,
             since_ms: Some(found.since_ms),
             reason: describe(state, store, found.kind),
-        };
-        Some((subject, condition))
+        })
     })
 }
 

@@ -338,7 +338,7 @@ pub fn repair(id: &str, seconds: u32) -> Command {
 pub fn begin_alert(id: &str) -> Command {
     Command::BeginAlert {
         id: id.to_owned(),
-        kind: "damage".to_owned(),
+        kind: "damage".into(),
         subject: "shop/rs0".to_owned(),
         text: "1 damaged objects, first p".to_owned(),
         begun_ms: 1_795_343_100_000,

@@ -32,7 +32,7 @@ fn alerts_displace_the_ended_ones_of_their_own_deployment() {
         for n in 0..=limits::ALERTS_KEPT as i64 {
             let begin = Command::BeginAlert {
                 id: n.to_string(),
-                kind: "trash".to_owned(),
+                kind: "trash".into(),
                 subject: if n == 0 {
                     "other".to_owned()
                 } else {
@@ -59,7 +59,7 @@ fn alerts_displace_the_ended_ones_of_their_own_deployment() {
 fn a_command_copies_no_alert_that_it_leaves_alone() {
     let begin = |id: &str| Command::BeginAlert {
         id: id.to_owned(),
-        kind: "agent_down".to_owned(),
+        kind: "agent_down".into(),
         subject: "shop/rs0".to_owned(),
         text: String::new(),
         begun_ms: 1,

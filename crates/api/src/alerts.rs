@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use headwater_actors::notifier::view;
-use headwater_cluster::alerts::{self, Alert, AlertInputs, Trouble};
+use headwater_cluster::alerts::{self, Alert, AlertInputs, Problem};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, State};
 use headwater_node::channels::TEST;
@@ -20,12 +20,12 @@ use crate::status::StatusViews;
 use crate::survey::Survey;
 
 /// An alert that has not begun yet, because the trouble may pass by itself.
-fn pending(state: &State, trouble: &Trouble, now_ms: i64) -> AlertView {
-    let begun_ms = trouble.since_ms.unwrap_or(now_ms);
-    let alert = Alert::begun(&trouble.kind, &trouble.subject, &trouble.text, begun_ms);
+fn pending(state: &State, problem: &Problem, now_ms: i64) -> AlertView {
+    let begun_ms = problem.since_ms.unwrap_or(now_ms);
+    let alert = Alert::begun(&problem.kind, &problem.subject, &problem.text(), begun_ms);
     AlertView {
         pending: true,
-        ..view(state, &trouble.id, &alert)
+        ..view(state, &problem.id(), &alert)
     }
 }
 
@@ -34,19 +34,19 @@ impl StatusViews {
     pub(crate) fn all_alerts(&self, state: &State, survey: &Survey) -> Vec<AlertView> {
         let (sights, now_ms) = (survey.sights(self), self.ctx.now_ms());
         let is_open = |id: &str| state.alerts.get(id).is_some_and(|alert| alert.ended_ms.is_none());
-        let mut troubles = self.troubles_now(state, &sights);
+        let mut problems = self.problems_now(state, &sights);
         // An alert that is over is shown as ended, although the leader records that only within seconds.
-        let planned = alerts::plan(state, &sights, &troubles, now_ms).into_iter();
+        let planned = alerts::plan(state, &sights, &problems, now_ms).into_iter();
         let over: BTreeSet<String> = planned
             .filter_map(|command| match command {
                 Command::EndAlert { id, .. } => Some(id),
                 _ => None,
             })
             .collect();
-        troubles.retain(|trouble| !is_open(&trouble.id));
-        let new = troubles.iter().map(|trouble| pending(state, trouble, now_ms));
+        problems.retain(|problem| !is_open(&problem.id()));
+        let new = problems.iter().map(|problem| pending(state, problem, now_ms));
         // A trouble that has returned is listed once.
-        let is_new = |id: &str| troubles.iter().any(|trouble| trouble.id == id);
+        let is_new = |id: &str| problems.iter().any(|problem| problem.id() == id);
         let known = state.alerts.iter().filter(|(id, _)| !is_new(id));
         let mut known: Vec<(&String, Alert)> = known.map(|(id, alert)| (id, alert.clone())).collect();
         for (_, alert) in known.iter_mut().filter(|(id, _)| over.contains(*id)) {
@@ -58,7 +58,7 @@ impl StatusViews {
     }
 
     /// All present troubles, however short they have lasted.
-    fn troubles_now(&self, state: &State, sights: &AlertInputs) -> Vec<Trouble> {
+    fn problems_now(&self, state: &State, sights: &AlertInputs) -> Vec<Problem> {
         let limits = self.ctx.tuning.thresholds.at_once();
         alerts::evaluate(state, sights, &limits, self.ctx.now_ms())
     }
@@ -92,9 +92,9 @@ impl Alerts {
             .find(|alert| alert.id == id);
         if found.ok_or_else(missing)?.pending {
             // A pending trouble becomes an alert at once, since a user already takes care of it.
-            let mut troubles = self.status.troubles_now(&state, &survey.sights(&self.status));
-            troubles.retain(|trouble| trouble.id == id);
-            for command in alerts::plan(&state, &AlertInputs::default(), &troubles, self.ctx.now_ms()) {
+            let mut problems = self.status.problems_now(&state, &survey.sights(&self.status));
+            problems.retain(|problem| problem.id() == id);
+            for command in alerts::plan(&state, &AlertInputs::default(), &problems, self.ctx.now_ms()) {
                 if matches!(&command, Command::BeginAlert { .. }) {
                     submit(control, command).await?;
                 }

@@ -184,12 +184,12 @@ impl MetricsPage {
             page.gauge("headwater_restores", help, &[("state", name)], count(found));
         }
         let help = "Open alerts, by kind.";
-        for (kind, _) in headwater_cluster::alerts::KINDS {
+        for (kind, _) in headwater_cluster::alerts::AlertKind::ALL {
             let open = state
                 .alerts
                 .values()
-                .filter(|alert| alert.kind == kind && alert.ended_ms.is_none());
-            page.gauge("headwater_alerts", help, &[("kind", kind)], count(open.count()));
+                .filter(|alert| alert.kind == *kind && alert.ended_ms.is_none());
+            page.gauge("headwater_alerts", help, &[("kind", kind.name())], count(open.count()));
         }
         for directory in self.peers.directories().remove(&self.ctx.node).unwrap_or_default() {
             let of = [("directory", directory.path.as_str())];

@@ -12,7 +12,7 @@ use headwater_cluster::{ReplicaSet, Snapshot, State, retention};
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
-use headwater_node::store_conditions;
+use headwater_node::store_problems;
 use headwater_peers::sharding;
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
@@ -87,7 +87,7 @@ impl StatusViews {
                 let mut view = snapshot_view(state, set, id, s);
                 explain(&mut view, plans.get(set));
                 if self.store.is_emptied() {
-                    view.damaged = Some(store_conditions::EMPTIED.to_owned());
+                    view.damaged = Some(store_problems::EMPTIED.to_owned());
                 }
                 (s.asked_ms, view)
             })

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::health::{self, HealthInputs};
 use headwater_backup::replica_set::live_status::{AgentReport, Uncovered};
-use headwater_cluster::alerts::{self, AlertInputs, Condition, ReplicaSetHealth};
+use headwater_cluster::alerts::{self, AlertInputs, AlertKind, Problem, ReplicaSetHealth};
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
@@ -43,7 +43,7 @@ pub(crate) struct Survey {
     /// The status of each replica set, and whether its owner reported it.
     sets: BTreeMap<ReplicaSetId, (ReplicaSetStatus, bool)>,
     /// Why agents cannot open a stream, for the deployments that the leader can judge.
-    unopened: BTreeMap<DeploymentName, Vec<Condition>>,
+    unopened: BTreeMap<DeploymentName, Vec<Problem>>,
     /// Why the state of a replica set is not known, if there is one.
     refused: Option<Refusal>,
 }
@@ -75,7 +75,7 @@ impl Survey {
                 .applied
                 .filter(|_| status.phase == Phase::Complete)
                 .map(|at| at.t),
-            conditions: health::conditions(&status.troubles, now_ms),
+            problems: health::problems(&status.troubles, now_ms),
             clocks: status
                 .clocks
                 .map(|clocks| (clocks.agent_ahead_seconds, clocks.source_ahead_seconds)),
@@ -103,24 +103,24 @@ impl Survey {
             .map(|(_, (status, _))| status)
             .collect();
         let is_complete = !sets.is_empty() && sets.iter().all(|set| set.phase == Phase::Complete);
-        let mut all: Vec<Condition> = Vec::new();
+        let mut all: Vec<Problem> = Vec::new();
         for set in &sets {
             all.extend(
-                health::conditions(&set.troubles, now_ms)
+                health::problems(&set.troubles, now_ms)
                     .into_iter()
-                    .map(|condition| match condition.state {
-                        BackupState::Stopped => condition,
-                        _ if sets.len() == 1 => condition,
-                        _ => Condition {
-                            reason: format!("{}: {}", set.name.set(), condition.reason),
-                            ..condition
+                    .map(|problem| match problem.state {
+                        BackupState::Stopped => problem,
+                        _ if sets.len() == 1 => problem,
+                        _ => Problem {
+                            reason: format!("{}: {}", set.name.set(), problem.reason),
+                            ..problem
                         },
                     }),
             );
         }
         let is_unseen = |set: &ReplicaSetId| is_there(set) && !self.sets.contains_key(set);
         if let Some(refusal) = self.refused.as_ref().filter(|_| state.sets_of(name).any(is_unseen)) {
-            all.push(Condition::hindered(now_ms, refusal.message.clone()));
+            all.push(Problem::hindered(now_ms, refusal.message.clone()));
         }
         if state.deployments.get(name).is_some_and(|deployment| !deployment.active) {
             all.push(alerts::stopped(state, name));
@@ -133,14 +133,14 @@ impl Survey {
 
 /// Replaces the owner's condition that no agent reports by the reason that the leader knows: agents run, but cannot
 /// open a stream.
-fn add_agent_fault(status: &mut ReplicaSetStatus, unopened: &[Condition], now_ms: i64) {
+fn add_agent_fault(status: &mut ReplicaSetStatus, unopened: &[Problem], now_ms: i64) {
     if unopened.is_empty() {
         return;
     }
-    let mut all = health::conditions(&status.troubles, now_ms);
-    all.retain(|condition| condition.state != BackupState::NoAgent);
+    let mut all = health::problems(&status.troubles, now_ms);
+    all.retain(|problem| problem.state != BackupState::NoAgent);
     all.extend(unopened.iter().cloned());
-    status.problem = unopened.first().map(|condition| condition.reason.clone());
+    status.problem = unopened.first().map(|problem| problem.reason.clone());
     let health = health::of(all, status.phase == Phase::Complete, now_ms);
     (status.state, status.troubles) = (Some(health.state), health.troubles);
 }
@@ -163,10 +163,10 @@ impl StatusViews {
         let now_ms = self.ctx.now_ms();
         let unopened: Result<Vec<(DeploymentName, Vec<TroubleView>)>, Refusal> =
             self.router.try_call_leader(PeerRequest::Unopened).await;
-        let unopened: BTreeMap<DeploymentName, Vec<Condition>> = match unopened {
+        let unopened: BTreeMap<DeploymentName, Vec<Problem>> = match unopened {
             Ok(said) => said
                 .into_iter()
-                .map(|(name, troubles)| (name, health::conditions(&troubles, now_ms)))
+                .map(|(name, troubles)| (name, health::problems(&troubles, now_ms)))
                 .collect(),
             Err(_) => self.agents.unopened(),
         };
@@ -254,16 +254,12 @@ impl StatusViews {
 
     fn store_view(&self, state: &State) -> StoreView {
         let (uri, oplog_uri) = self.ctx.tuning.store_uris.clone();
-        let own = history::conditions(state).filter(|(subject, _)| subject == history::FIRST_STORE);
-        let problems = self
-            .store
-            .conditions()
-            .into_iter()
-            .chain(own.map(|(_, condition)| condition));
+        let own = history::problems(state).filter(|problem| problem.subject == history::FIRST_STORE);
+        let problems = self.store.problems().into_iter().chain(own);
         StoreView {
             uri,
             oplog_uri,
-            problems: problems.map(|condition| condition.reason).collect(),
+            problems: problems.map(|problem| problem.reason).collect(),
             warning: self.ctx.store_health.rejection(),
         }
     }
@@ -288,9 +284,9 @@ impl StatusViews {
                     Ok(Err(other)) if other.kind != RefusalKind::Unavailable => return Err(other),
                     _ => None,
                 };
-                let mut conditions = alerts::open_conditions(state, &id.to_string());
-                conditions.push(Condition::hindered(self.ctx.now_ms(), refusal.message.clone()));
-                let mut status = self.status_with(state, id, record, oplog_range, conditions);
+                let mut problems = alerts::open_problems(state, &id.to_string());
+                problems.push(Problem::hindered(self.ctx.now_ms(), refusal.message.clone()));
+                let mut status = self.status_with(state, id, record, oplog_range, problems);
                 status.problem.get_or_insert(refusal.message);
                 Ok((status, false))
             }
@@ -305,10 +301,10 @@ impl StatusViews {
         id: &ReplicaSetId,
         record: &ReplicaSet,
         oplog_range: Option<ContiguousRange>,
-        mut conditions: Vec<Condition>,
+        mut problems: Vec<Problem>,
     ) -> ReplicaSetStatus {
-        conditions.extend(self.standing_conditions(state, id));
-        let health = health::of(conditions, record.phase == Phase::Complete, self.ctx.now_ms());
+        problems.extend(self.standing_conditions(state, id));
+        let health = health::of(problems, record.phase == Phase::Complete, self.ctx.now_ms());
         ReplicaSetStatus {
             state: Some(health.state),
             troubles: health.troubles,
@@ -317,18 +313,18 @@ impl StatusViews {
     }
 
     /// The conditions that hold even if no task works on the backup: stopped, damage, and a disagreement with a store.
-    fn standing_conditions(&self, state: &State, id: &ReplicaSetId) -> Vec<Condition> {
+    fn standing_conditions(&self, state: &State, id: &ReplicaSetId) -> Vec<Problem> {
         let has_left = member_of(state, id).is_some_and(|member| member.removed);
         let is_stopped = state.deployments.get(id.deployment()).is_none_or(|d| !d.active);
         let stopped = match (has_left, is_stopped) {
             (true, _) => {
                 let reason = "the shard left its cluster; its snapshots stay".to_owned();
-                Some(Condition::new(BackupState::Stopped, None, reason))
+                Some(Problem::new(BackupState::Stopped, None, reason))
             }
             (false, true) => Some(alerts::stopped(state, id.deployment())),
             (false, false) => None,
         };
-        let disagreements = history::conditions(state).map(|(_, condition)| condition);
+        let disagreements = history::problems(state);
         stopped
             .into_iter()
             .chain(alerts::damage(state, id))
@@ -389,12 +385,12 @@ impl StatusViews {
     /// once they are known to be in trouble.
     pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
         let without_store = || {
-            let (state, conditions) = (self.ctx.control.state(), self.store.conditions());
+            let (state, problems) = (self.ctx.control.state(), self.store.problems());
             let record = state
                 .replica_sets
                 .get(id)
                 .filter(|record| self.ownership.owns(record))?;
-            (!conditions.is_empty()).then(|| self.status_with(&state, id, record, None, conditions))
+            (!problems.is_empty()).then(|| self.status_with(&state, id, record, None, problems))
         };
         let mut opened = std::pin::pin!(self.opened_status(id));
         for _ in 0..LOOKS_WHILE_OPENING {
@@ -426,14 +422,14 @@ impl StatusViews {
             .find(&report.agent, id.deployment())
             .map(|known| (known.request.host.clone(), known.request.version.clone()));
         let (host, version) = known.unwrap_or_default();
-        let mut of_store = self.store.conditions();
+        let mut of_store = self.store.problems();
         if of_store.is_empty() && record.phase == Phase::Complete && oplog_range.is_none() {
             let name = id.deployment();
             let reason = format!(
                 "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data \
                  {name}` shows what is left, and `headwater deployment resync {name}` starts a new initial sync"
             );
-            of_store.push(Condition::problem(BackupState::Damaged, None, reason));
+            of_store.push(Problem::general(BackupState::Damaged, None, reason));
         }
         let facts = HealthInputs {
             now: Instant::now(),
@@ -447,29 +443,28 @@ impl StatusViews {
             trouble: owned.trouble(),
             open: match report.received {
                 Some(_) => Vec::new(),
-                None => alerts::open_conditions(&state, &id.to_string()),
+                None => alerts::open_problems(&state, &id.to_string()),
             },
             behind_s: self.ctx.tuning.thresholds.oplog_behind_s,
         };
-        let mut conditions = self.standing_conditions(&state, id);
-        if !conditions
-            .iter()
-            .any(|condition| condition.state == BackupState::Stopped)
-        {
-            conditions.extend(facts.conditions());
+        let mut problems = self.standing_conditions(&state, id);
+        if !problems.iter().any(|problem| problem.state == BackupState::Stopped) {
+            problems.extend(facts.problems());
             if let Some((since, Uncovered::Missing(text) | Uncovered::Everything(text))) = set.live_status.uncovered() {
-                conditions.push(Condition::hindered(
+                problems.push(Problem::hindered(
                     facts.now_ms - since.elapsed().as_millis() as i64,
                     text,
                 ));
             }
         }
-        let working = conditions
+        let working = problems
             .iter()
-            .filter(|c| ["backup_problem", "agent_down"].contains(&c.kind.as_str()));
-        let hinders = working.min().map(|condition| condition.reason.clone());
+            .filter(|c| matches!(c.kind, AlertKind::BackupProblem | AlertKind::AgentDown));
+        let hinders = working
+            .min_by(|a, b| a.by_severity(b))
+            .map(|problem| problem.reason.clone());
         let at_once = facts.trouble.as_ref().map(|(_, text)| text.clone());
-        let health = health::of(conditions, facts.is_complete, facts.now_ms);
+        let health = health::of(problems, facts.is_complete, facts.now_ms);
         let oplog = match oplog_range {
             Some(_) => set.stores(record.incarnation).await.ok().and_then(|stores| {
                 let (start, tip) = stores.oplog.range()?;

@@ -3,7 +3,7 @@
 //! - [`context`] is the handle that all work gets; [`settings`], [`channels`], [`copies`] and [`machine`] are its inputs.
 //! - [`submit`] changes the control state.
 //! - [`encryption`] opens the store for a deployment; [`readers`] and [`eras`] cache what was read there, and [`eraser`] deletes it.
-//! - [`history`] proves that control state and store belong together; [`store_conditions`] and [`needs`] say what the store is fit for.
+//! - [`history`] proves that control state and store belong together; [`store_problems`] and [`needs`] say what the store is fit for.
 //! - [`work`] and [`error`]: how work proceeds in steps, and what a failure means for it.
 
 pub mod channels;
@@ -20,6 +20,6 @@ pub mod needs;
 pub mod readers;
 pub mod scratch_space;
 pub mod settings;
-pub mod store_conditions;
+pub mod store_problems;
 pub mod submit;
 pub mod work;

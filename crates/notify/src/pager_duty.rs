@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn every_kind_of_alert_has_a_severity() {
-        let all = headwater_cluster::alerts::KINDS.map(|(kind, _)| (kind, severity(kind)));
+        let all = headwater_cluster::alerts::AlertKind::ALL.iter();
+        let all = Vec::from_iter(all.map(|(kind, _)| (kind.name(), severity(kind.name()))));
         let expected = [
             ("oplog_behind", "error"),
             ("head_behind", "warning"),

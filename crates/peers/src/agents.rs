@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_backup::replica_set::health;
 use headwater_cluster::State;
-use headwater_cluster::alerts::Condition;
+use headwater_cluster::alerts::Problem;
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
 use headwater_model::{BackupState, DeploymentName, eviction};
 use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
@@ -99,14 +99,14 @@ impl KnownAgents {
         state: &State,
         leads_for: Option<Duration>,
         now_ms: i64,
-    ) -> BTreeMap<DeploymentName, Vec<Condition>> {
+    ) -> BTreeMap<DeploymentName, Vec<Problem>> {
         let (faults, heard) = (self.deployment_faults(state), self.contacts());
         let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
         let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
         let judged = active.filter_map(|(name, deployment)| {
             if let Some(reason) = self.rejected_report(state, name) {
-                return Some((name, vec![Condition::problem(BackupState::Behind, None, reason)]));
+                return Some((name, vec![Problem::general(BackupState::Behind, None, reason)]));
             }
             if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
                 let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
@@ -124,10 +124,10 @@ impl KnownAgents {
                 (false, false) => None,
             }
         });
-        judged.map(|(name, conditions)| (name.clone(), conditions)).collect()
+        judged.map(|(name, problems)| (name.clone(), problems)).collect()
     }
 
-    fn no_agent(&self, name: &DeploymentName, since_ms: i64) -> Condition {
+    fn no_agent(&self, name: &DeploymentName, since_ms: i64) -> Problem {
         if self.has_agent_for(name) || !self.agents.values().any(is_there) {
             return health::no_agent("", since_ms);
         }
@@ -135,7 +135,7 @@ impl KnownAgents {
             "the keys of the running agents do not cover {name}: give one the key from `headwater access create \
              agent-{name} --agent --deployment {name}`, or a key with --all-deployments"
         );
-        Condition::new(BackupState::NoAgent, Some(since_ms), reason)
+        Problem::new(BackupState::NoAgent, Some(since_ms), reason)
     }
 
     /// Why the last report of a sharded cluster, by the agent that streams it, cannot be recorded.

@@ -1,6 +1,6 @@
 //! Snapshots of the kinds of alerts, and of the alerts of a cluster with many problems at once.
 
-use headwater_cluster::alerts::{AlertInputs, Directory, KINDS, ReplicaSetHealth, Thresholds, evaluate};
+use headwater_cluster::alerts::{AlertInputs, AlertKind, Directory, ReplicaSetHealth, Thresholds, evaluate};
 use headwater_cluster::trash::{Item, TrashEntry};
 use headwater_cluster::{Command, Hold, HoldCause, NodeId, State, StoreLocks, apply};
 
@@ -87,10 +87,10 @@ fn alerts_match_their_snapshot() {
     };
     let alerts = evaluate(&state(), &inputs, &Thresholds::default(), NOW_MS);
     let mut text = String::new();
-    for (kind, meaning) in KINDS {
+    for (kind, meaning) in AlertKind::ALL {
         text += &format!("{kind}: {meaning}\n");
-        let of_kind = alerts.iter().filter(|alert| alert.kind == kind);
-        text.extend(of_kind.map(|alert| format!("    {}\n", alert.text)));
+        let of_kind = alerts.iter().filter(|alert| alert.kind == *kind);
+        text.extend(of_kind.map(|alert| format!("    {}\n", alert.text())));
     }
     assert_snapshot("alerts", &text);
 }

@@ -6,10 +6,11 @@ use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
 use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
-use super::condition::Condition;
-use crate::plan::history::{self, HISTORY_DIFFERS};
+use super::problem::Problem;
+use crate::plan::history;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
+use crate::records::alerts::AlertKind;
 use crate::records::copies::{Reach, StoreCopy};
 use crate::records::holds::{Hold, HoldCause};
 use crate::records::integrity::CheckKind;
@@ -69,10 +70,10 @@ impl Thresholds {
         }
     }
 
-    fn of(&self, condition: &Condition) -> u64 {
-        match condition.state {
+    fn of(&self, problem: &Problem) -> u64 {
+        match problem.state {
             BackupState::NoAgent => self.agent_down_s,
-            BackupState::Behind if condition.kind == "oplog_behind" => self.oplog_behind_s,
+            BackupState::Behind if problem.kind == AlertKind::OplogBehind => self.oplog_behind_s,
             BackupState::SourceRefuses
             | BackupState::SourceUnreachable
             | BackupState::NoMajority
@@ -90,7 +91,7 @@ pub struct ReplicaSetHealth {
     /// Second of the newest entry applied.
     pub applied_s: Option<u32>,
     /// The conditions that keep it from being protected.
-    pub conditions: Vec<Condition>,
+    pub problems: Vec<Problem>,
     /// How many seconds the clocks of its agent and of its source are ahead of the owner's.
     pub clocks: Option<(i64, Option<i64>)>,
     /// The fields of `collMod` that its head ignored lately.
@@ -114,7 +115,7 @@ pub struct AlertInputs {
     /// Replica sets whose owner answered.
     pub sets: BTreeMap<ReplicaSetId, ReplicaSetHealth>,
     /// Deployments without a known replica set, with the conditions that keep them from being copied.
-    pub unreached: BTreeMap<DeploymentName, Vec<Condition>>,
+    pub unreached: BTreeMap<DeploymentName, Vec<Problem>>,
     /// All nodes.
     pub nodes: BTreeMap<NodeId, NodeHealth>,
     /// The directories of the nodes that reported them.
@@ -125,56 +126,21 @@ pub struct AlertInputs {
     pub leader_now_ms: Option<i64>,
 }
 
-/// A problem that exists now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
-    /// The id of its alert.
-    pub id: String,
-    /// One of [`crate::alerts::KINDS`].
-    pub kind: String,
-    /// What it is about.
-    pub subject: String,
-    /// For people.
-    pub text: String,
-    /// Since when, milliseconds since 1970, as far as known.
-    pub since_ms: Option<i64>,
-}
-
-impl Trouble {
-    fn new(kind: &str, subject: String, text: &str) -> Self {
-        Trouble {
-            id: format!("{kind}:{subject}"),
-            kind: kind.to_owned(),
-            text: format!("{subject}: {text}"),
-            subject,
-            since_ms: None,
-        }
-    }
-
-    fn of(subject: String, condition: &Condition) -> Self {
-        Trouble {
-            id: condition.alert_id(&subject),
-            since_ms: condition.since_ms,
-            ..Trouble::new(&condition.kind, subject, &condition.reason)
-        }
-    }
-}
-
 /// Finds everything that is wrong now. What cannot be seen is left out: [`super::plan()`] leaves the alerts about it as
 /// they are.
-pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms: i64) -> Vec<Trouble> {
+pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms: i64) -> Vec<Problem> {
     let mut found = Vec::new();
-    let is_due = |condition: &&Condition| {
-        let lasts_ms = condition.since_ms.map_or(i64::MAX, |since| now_ms - since);
-        lasts_ms >= i64::try_from(limits.of(condition).saturating_mul(1000)).unwrap_or(i64::MAX)
+    let is_due = |problem: &&Problem| {
+        let lasts_ms = problem.since_ms.map_or(i64::MAX, |since| now_ms - since);
+        lasts_ms >= i64::try_from(limits.of(problem).saturating_mul(1000)).unwrap_or(i64::MAX)
     };
     for (name, deployment) in &state.deployments {
-        let conditions = match deployment.active {
+        let problems = match deployment.active {
             true => inputs.unreached.get(name).cloned().unwrap_or_default(),
             false => vec![stopped(state, name)],
         };
-        let due = conditions.iter().filter(is_due);
-        found.extend(due.map(|condition| Trouble::of(name.to_string(), condition)));
+        let due = problems.iter().filter(is_due);
+        found.extend(due.map(|problem| problem.about(name)));
         let losses = holds::active(state, name).filter(|(_, hold)| hold.cause != HoldCause::User);
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
@@ -187,7 +153,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, inputs.leader_now_ms.unwrap_or(now_ms))),
     );
     found.extend(channel_failing(state, now_ms));
-    found.extend(history::conditions(state).map(|(subject, condition)| Trouble::of(subject, &condition)));
+    found.extend(history::problems(state));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -197,11 +163,11 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         if deployment.active && !left {
             if let Some(sight) = inputs.sets.get(set) {
                 // Stopped deployments, disagreements and damaged objects are in the control state, and are reported from there.
-                let seen = sight.conditions.iter().filter(is_due);
+                let seen = sight.problems.iter().filter(is_due);
                 let seen = seen.filter(|c| {
-                    c.state != BackupState::Stopped && !["damage", HISTORY_DIFFERS].contains(&c.kind.as_str())
+                    c.state != BackupState::Stopped && !matches!(c.kind, AlertKind::Damage | AlertKind::HistoryDiffers)
                 });
-                found.extend(seen.map(|condition| Trouble::of(set.to_string(), condition)));
+                found.extend(seen.map(|problem| problem.about(set)));
                 found.extend(head_behind(set, sight, limits));
                 found.extend(clocks_differ(set, sight));
                 found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
@@ -214,7 +180,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             ));
             found.extend(verification_late(state, set, limits, now_ms));
         }
-        found.extend(damage(state, set).map(|condition| Trouble::of(set.to_string(), &condition)));
+        found.extend(damage(state, set).map(|problem| problem.about(set)));
     }
     for (node, directories) in &inputs.directories {
         let low = directories
@@ -229,41 +195,41 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     for (node, sight) in inputs.nodes.iter().filter(|(_, sight)| silent(sight)) {
         let address = state.nodes.get(node).map_or("", |known| known.address.as_str());
         let since_ms = now_ms.saturating_sub(i64::try_from(sight.silent_ms).unwrap_or(i64::MAX));
-        found.push(Trouble {
-            text: format!("node {node} at {address} does not answer: start it, or remove it"),
+        let reason = format!("at {address} does not answer: start it, or remove it");
+        found.push(Problem {
             since_ms: Some(since_ms),
-            ..Trouble::new("node_down", format!("node {node}"), "")
+            ..Problem::of(AlertKind::NodeDown, format!("node {node}"), &reason)
         });
     }
     found
 }
 
 /// An actor without which backups go on, but whose job is not done.
-pub fn actor_failing(node: NodeId, actor: &str, error: &str) -> Trouble {
+pub fn actor_failing(node: NodeId, actor: &str, error: &str) -> Problem {
     let text = format!(
         "its {actor} keeps failing ({error}). Backups continue, and it is retried: report this as a bug, with the file \
          that `headwater support bundle` writes"
     );
-    let trouble = Trouble::new("actor_failing", format!("node {node}"), &text);
-    Trouble {
-        id: format!("{}:{actor}", trouble.id),
-        ..trouble
+    let problem = Problem::of(AlertKind::ActorFailing, format!("node {node}"), &text);
+    Problem {
+        key: Some(format!("node {node}:{actor}")),
+        ..problem
     }
 }
 
 /// The condition of a deployment that a user stopped.
-pub fn stopped(state: &State, name: &DeploymentName) -> Condition {
+pub fn stopped(state: &State, name: &DeploymentName) -> Problem {
     let reason =
         format!("the backup is stopped, so new writes are not backed up: run `headwater deployment restart {name}`");
     let alert = state.alerts.get(&format!("stopped:{name}"));
     let since_ms = alert
         .filter(|alert| alert.ended_ms.is_none())
         .map(|alert| alert.begun_ms);
-    Condition::new(BackupState::Stopped, since_ms, reason)
+    Problem::new(BackupState::Stopped, since_ms, reason)
 }
 
 /// The condition of a replica set of which something stored is damaged.
-pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Condition> {
+pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Problem> {
     let damage = &state.integrity_of(set)?.damage;
     let (object, first) = damage.iter().next()?;
     let since_ms = damage.values().map(|damage| damage.found_ms).min();
@@ -273,18 +239,18 @@ pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Condition> {
         first.detail,
         set.deployment()
     );
-    Some(Condition::new(BackupState::Damaged, since_ms, reason))
+    Some(Problem::new(BackupState::Damaged, since_ms, reason))
 }
 
-fn unknown_option(set: &ReplicaSetId, name: &str) -> Trouble {
+fn unknown_option(set: &ReplicaSetId, name: &str) -> Problem {
     let text = format!(
         "a collMod has the unknown field {name:?}, which the backup ignores: `headwater verify source {}` shows whether an \
          option is missing",
         set.deployment()
     );
-    Trouble {
-        id: format!("unknown_option:{set}:{name}"),
-        ..Trouble::new("unknown_option", set.to_string(), &text)
+    Problem {
+        key: Some(format!("{set}:{name}")),
+        ..Problem::of(AlertKind::UnknownOption, set.to_string(), &text)
     }
 }
 
@@ -292,7 +258,7 @@ fn unknown_option(set: &ReplicaSetId, name: &str) -> Trouble {
 /// minute at the source than at the daemon.
 const CLOCKS_DIFFER_S: u64 = 30;
 
-fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Trouble> {
+fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem> {
     let (agent, source) = sight.clocks?;
     let differs = |seconds: i64| seconds.unsigned_abs() >= CLOCKS_DIFFER_S;
     let source = source.filter(|source| differs(*source));
@@ -312,10 +278,10 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Trouble
         (true, None) => format!("the agent's clock is {} {} the daemon's", span(agent), side(agent)),
     };
     let text = format!("{what}: synchronize the clocks with NTP. `--at` refers to the source's clock");
-    Some(Trouble::new("clocks_differ", set.to_string(), &text))
+    Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
 }
 
-fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u64) -> Option<Trouble> {
+fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u64) -> Option<Problem> {
     let percent = directory
         .free_bytes
         .saturating_mul(100)
@@ -326,22 +292,22 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         directory.path,
         directory.free_bytes >> 20
     );
-    let trouble = Trouble::new("space_low", format!("node {node}"), &text);
-    let trouble = Trouble {
-        id: format!("{}:{}", trouble.id, directory.path),
-        ..trouble
+    let problem = Problem::of(AlertKind::SpaceLow, format!("node {node}"), &text);
+    let problem = Problem {
+        key: Some(format!("node {node}:{}", directory.path)),
+        ..problem
     };
     let is_open = state
         .alerts
-        .get(&trouble.id)
+        .get(&problem.id())
         .is_some_and(|alert| alert.ended_ms.is_none());
     // An open alert needs half as much again to end: otherwise every groom, which frees some space, could end it for a while.
     let enough = if is_open { low_percent * 3 / 2 } else { low_percent };
-    (percent < enough).then_some(trouble)
+    (percent < enough).then_some(problem)
 }
 
 /// A loss at the source stays an alert until a user releases its hold.
-fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Trouble {
+fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
     let (seconds, ordinal) = (hold.at.seconds(), hold.at.ordinal());
     let text = format!(
         "{}. The last point in time before the loss is {} ({seconds},{ordinal}); it stays restorable until `headwater \
@@ -350,14 +316,14 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Trouble {
         hold.reason.trim_end_matches('.'),
         rfc3339(i64::from(seconds) * 1000),
     );
-    Trouble {
-        id: format!("loss:{name}:{number}"),
+    Problem {
+        key: Some(format!("{name}:{number}")),
         since_ms: Some(hold.placed_ms),
-        ..Trouble::new("loss", name.to_string(), &text)
+        ..Problem::of(AlertKind::Loss, name.to_string(), &text)
     }
 }
 
-fn in_trash(id: u64, entry: &TrashEntry) -> Trouble {
+fn in_trash(id: u64, entry: &TrashEntry) -> Problem {
     let by = entry
         .by
         .as_ref()
@@ -367,28 +333,28 @@ fn in_trash(id: u64, entry: &TrashEntry) -> Trouble {
         entry.item.text(),
         by.unwrap_or_default(),
     );
-    Trouble {
-        id: format!("trash:{id}"),
+    Problem {
+        key: Some(id.to_string()),
         since_ms: entry.by.as_ref().map(|by| by.at_ms),
-        ..Trouble::new("trash", entry.name.to_string(), &text)
+        ..Problem::of(AlertKind::Trash, entry.name.to_string(), &text)
     }
 }
 
-fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Trouble> {
+fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Problem> {
     let end = locks.until_ms().map(|until| format!(" beyond {}", rfc3339(until)));
     let text = format!(
         "its object locks are not extended{}: {}",
         end.unwrap_or_default(),
         locks.trouble(now_ms)?
     );
-    Some(Trouble {
-        id: format!("lock_expiring:{}", locks.store),
-        ..Trouble::new("lock_expiring", format!("store {}", locks.store), &text)
+    Some(Problem {
+        key: Some(locks.store.clone()),
+        ..Problem::of(AlertKind::LockExpiring, format!("store {}", locks.store), &text)
     })
 }
 
 /// A copy has one alert, since most of its troubles concern all replica sets.
-fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds, now_ms: i64) -> Option<Trouble> {
+fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds, now_ms: i64) -> Option<Problem> {
     let patience_ms = limits.problem_s as i64 * 1000;
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
     // The copy may have the only backups of a deployment that was removed.
@@ -397,10 +363,10 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
         .fault(patience_ms, now_ms)
         .or_else(|| state.replica_sets.keys().find_map(lack))
         .or_else(|| copy.sets.iter().find_map(fault))?;
-    Some(Trouble {
-        id: format!("copy_behind:{name}"),
-        ..Trouble::new(
-            "copy_behind",
+    Some(Problem {
+        key: Some(name.to_owned()),
+        ..Problem::of(
+            AlertKind::CopyBehind,
             format!("copy {name}"),
             &format!("{why}. `headwater status` shows the latest point in time in the copy"),
         )
@@ -411,9 +377,9 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
 const NOTIFICATION_LATE_MS: i64 = 600_000;
 
 /// The other channels tell of one that fails. That this alert does not reach it keeps no alert open.
-fn channel_failing(state: &State, now_ms: i64) -> Option<Trouble> {
+fn channel_failing(state: &State, now_ms: i64) -> Option<Problem> {
     let mut late = state.alerts.values().filter(|alert| {
-        alert.kind != "channel_failing"
+        alert.kind != AlertKind::ChannelFailing
             && now_ms
                 - alert
                     .ended_ms
@@ -426,23 +392,24 @@ fn channel_failing(state: &State, now_ms: i64) -> Option<Trouble> {
     });
     let why = late.find_map(|alert| alert.undelivered.as_ref())?;
     let text = format!("a notification was not sent: {why}. `headwater alerts test` tests every channel");
-    Some(Trouble {
-        id: "channel_failing".to_owned(),
-        ..Trouble::new("channel_failing", "the channels".to_owned(), &text)
+    Some(Problem {
+        key: Some(String::new()),
+        ..Problem::of(AlertKind::ChannelFailing, "the channels".to_owned(), &text)
     })
 }
 
-fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Trouble> {
+fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Problem> {
     let behind = u64::from(sight.tip_s?.saturating_sub(sight.applied_s?));
     let text = format!(
         "the newest restorable copy is {} min behind the stored oplog, so restores take longer: check the daemon's \
          log and load",
         behind / 60
     );
-    (behind > limits.oplog_behind_s.max(HEAD_BEHIND_S)).then(|| Trouble::new("head_behind", set.to_string(), &text))
+    (behind > limits.oplog_behind_s.max(HEAD_BEHIND_S))
+        .then(|| Problem::of(AlertKind::HeadBehind, set.to_string(), &text))
 }
 
-fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Trouble> {
+fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Problem> {
     let complete = state.snapshots_of(set);
     let last = complete.filter_map(|(_, snapshot)| snapshot.completed_ms).max()?;
     let allowed = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
@@ -450,10 +417,10 @@ fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64
         "no snapshot was completed since {}: see `headwater status`",
         rfc3339(last)
     );
-    (now_ms.saturating_sub(last) > allowed).then(|| Trouble::new("snapshot_late", set.to_string(), &text))
+    (now_ms.saturating_sub(last) > allowed).then(|| Problem::of(AlertKind::SnapshotLate, set.to_string(), &text))
 }
 
-fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now_ms: i64) -> Option<Trouble> {
+fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now_ms: i64) -> Option<Problem> {
     let known = state.integrity_of(set)?;
     let cycle = known
         .scrub_cycle
@@ -478,7 +445,7 @@ fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now
         rfc3339(last),
         set.deployment()
     );
-    (now_ms.saturating_sub(last) > allowed).then(|| Trouble::new("proof_late", set.to_string(), &text))
+    (now_ms.saturating_sub(last) > allowed).then(|| Problem::of(AlertKind::VerificationLate, set.to_string(), &text))
 }
 
 #[cfg(test)]
@@ -516,9 +483,9 @@ pub(super) mod tests {
         state
     }
 
-    pub fn seeing(conditions: Vec<Condition>) -> AlertInputs {
+    pub fn seeing(problems: Vec<Problem>) -> AlertInputs {
         let sight = ReplicaSetHealth {
-            conditions,
+            problems,
             ..ReplicaSetHealth::default()
         };
         AlertInputs {
@@ -529,7 +496,7 @@ pub(super) mod tests {
 
     fn kinds(state: &State, inputs: &AlertInputs, limits: &Thresholds) -> Vec<String> {
         let found = evaluate(state, inputs, limits, NOW_MS);
-        found.into_iter().map(|trouble| trouble.kind).collect()
+        found.into_iter().map(|problem| problem.kind.to_string()).collect()
     }
 
     #[test]
@@ -541,7 +508,7 @@ pub(super) mod tests {
             (BackupState::SourceRefuses, 30, "backup_problem"),
             (BackupState::StoreFull, 0, "backup_problem"),
         ] {
-            let lasting = |ms: i64| seeing(vec![Condition::new(found, Some(NOW_MS - ms), String::new())]);
+            let lasting = |ms: i64| seeing(vec![Problem::new(found, Some(NOW_MS - ms), String::new())]);
             let due = [kind.to_owned()];
             assert_eq!(kinds(&state, &lasting(least_s * 1000), &limits), due);
             if least_s > 0 {
@@ -549,7 +516,7 @@ pub(super) mod tests {
             }
             assert_eq!(kinds(&state, &lasting(0), &limits.at_once()), due);
         }
-        let hindered = seeing(vec![Condition::hindered(NOW_MS - 30_000, String::new())]);
+        let hindered = seeing(vec![Problem::hindered(NOW_MS - 30_000, String::new())]);
         assert_eq!(kinds(&state, &hindered, &limits), ["backup_problem"]);
         for (silent_ms, want) in [(300_000, vec![]), (300_001, vec!["node_down"])] {
             let sight = NodeHealth {
@@ -571,7 +538,7 @@ pub(super) mod tests {
                 clocks: Some((agent, source)),
                 ..ReplicaSetHealth::default()
             };
-            clocks_differ(&set(), &sight).map(|trouble| trouble.text)
+            clocks_differ(&set(), &sight).map(|problem| problem.text())
         };
         assert_eq!(text_of(29, Some(-29)), None);
         for (agent, source, expected) in [
@@ -600,10 +567,10 @@ pub(super) mod tests {
         let low = |state: &State, percent: u64| below(state, percent, SPACE_LOW_PERCENT);
         assert!(below(&state, 0, 0).is_none() && below(&state, 29, 30).is_some());
         assert_eq!(low(&state, 10), None);
-        let trouble = low(&state, 9).unwrap();
-        assert_eq!(trouble.id, "space_low:node 1:/store");
-        let alert = crate::records::alerts::Alert::begun(&trouble.kind, &trouble.subject, &trouble.text, 0);
-        state.alerts.insert(trouble.id, alert);
+        let problem = low(&state, 9).unwrap();
+        assert_eq!(problem.id(), "space_low:node 1:/store");
+        let alert = crate::records::alerts::Alert::begun(&problem.kind, &problem.subject, &problem.text(), 0);
+        state.alerts.insert(problem.id(), alert);
         assert!(low(&state, 14).is_some() && low(&state, 15).is_none());
     }
 
@@ -622,7 +589,7 @@ pub(super) mod tests {
     #[test]
     fn of_a_stopped_deployment_only_that_is_said() {
         let mut state = state();
-        let inputs = seeing(vec![Condition::new(BackupState::NoAgent, Some(0), String::new())]);
+        let inputs = seeing(vec![Problem::new(BackupState::NoAgent, Some(0), String::new())]);
         assert_eq!(kinds(&state, &inputs, &Thresholds::default()), ["agent_down"]);
         state.deployments.get_mut(set().deployment()).unwrap().active = false;
         assert_eq!(kinds(&state, &inputs, &Thresholds::default()), ["stopped"]);

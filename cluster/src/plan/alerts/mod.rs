@@ -4,12 +4,10 @@
 //!
 //! The id of an alert consists of its cause and its subject, so that one problem has one alert.
 
-mod condition;
 mod evaluate;
 mod plan;
+mod problem;
 
-pub use condition::{Condition, is_all_well, open_conditions, state_of};
-pub use evaluate::{
-    AlertInputs, Directory, ReplicaSetHealth, Thresholds, Trouble, actor_failing, damage, evaluate, stopped,
-};
+pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, actor_failing, damage, evaluate, stopped};
 pub use plan::plan;
+pub use problem::{Problem, is_all_well, open_problems, state_of};

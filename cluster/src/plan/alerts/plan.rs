@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use headwater_model::limits;
 
-use super::evaluate::{AlertInputs, Trouble};
+use super::evaluate::AlertInputs;
+use super::problem::Problem;
 use crate::command::Command;
-use crate::records::alerts::{Alert, COPY_ENDED};
+use crate::records::alerts::{Alert, AlertKind};
 use crate::records::copies::StoreCopy;
 use crate::records::levels::Level;
 use crate::state::State;
@@ -14,39 +15,30 @@ use crate::text::shorten;
 
 /// The commands that make the open alerts match the present problems. An alert whose subject cannot be seen stays as it
 /// is.
-pub fn plan(state: &State, inputs: &AlertInputs, troubles: &[Trouble], now_ms: i64) -> Vec<Command> {
-    let now: BTreeMap<&str, &Trouble> = troubles.iter().map(|trouble| (trouble.id.as_str(), trouble)).collect();
+pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i64) -> Vec<Command> {
+    let now: BTreeMap<String, &Problem> = problems.iter().map(|problem| (problem.id(), problem)).collect();
     let mut commands = Vec::new();
-    for (id, trouble) in &now {
-        let text = shorten(&trouble.text, limits::PROBLEM_MAX_BYTES);
-        match state.alerts.get(*id) {
+    for (id, problem) in &now {
+        let text = shorten(&problem.text(), limits::PROBLEM_MAX_BYTES);
+        match state.alerts.get(id) {
             Some(open) if open.ended_ms.is_none() => {
                 if open.text != text && state.level >= Level::SECOND {
-                    commands.push(Command::RewordAlert {
-                        id: trouble.id.clone(),
-                        text,
-                    });
+                    commands.push(Command::RewordAlert { id: id.clone(), text });
                 }
             }
             former => {
                 // A problem that began before the former alert ended belongs to that alert.
                 let over_ms = former.and_then(|alert| alert.ended_ms);
-                let since_ms = trouble
+                let since_ms = problem
                     .since_ms
                     .filter(|since| over_ms.is_none_or(|over| *since > over));
-                commands.push(Command::BeginAlert {
-                    id: trouble.id.clone(),
-                    kind: trouble.kind.clone(),
-                    subject: trouble.subject.clone(),
-                    text,
-                    begun_ms: since_ms.unwrap_or(now_ms),
-                });
+                commands.push(problem.begin_alert(since_ms.unwrap_or(now_ms)));
             }
         }
     }
     let open = state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none());
-    let is_over = |alert: &Alert| match alert.kind.as_str() {
-        COPY_ENDED => is_end_of_copy_known(state, alert, now_ms),
+    let is_over = |alert: &Alert| match alert.kind {
+        AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
         _ => is_seen(state, inputs, alert),
     };
     for (id, _) in open.filter(|(id, alert)| !now.contains_key(id.as_str()) && is_over(alert)) {
@@ -69,19 +61,19 @@ fn is_end_of_copy_known(state: &State, alert: &Alert, now_ms: i64) -> bool {
 
 /// Whether the subject of an alert can be judged now, or is gone.
 fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
-    if ["space_low", "actor_failing"].contains(&alert.kind.as_str()) {
+    if matches!(alert.kind, AlertKind::SpaceLow | AlertKind::ActorFailing) {
         let node = state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
         return node.is_none_or(|node| inputs.directories.contains_key(node));
     }
     let by_sight = [
-        "oplog_behind",
-        "head_behind",
-        "backup_problem",
-        "agent_down",
-        "clocks_differ",
-        "unknown_option",
+        AlertKind::OplogBehind,
+        AlertKind::HeadBehind,
+        AlertKind::BackupProblem,
+        AlertKind::AgentDown,
+        AlertKind::ClocksDiffer,
+        AlertKind::UnknownOption,
     ];
-    if !by_sight.contains(&alert.kind.as_str()) {
+    if !by_sight.contains(&alert.kind) {
         return true;
     }
     let set = state.replica_sets.keys().find(|set| set.to_string() == alert.subject);
@@ -106,19 +98,19 @@ mod tests {
     use headwater_model::BackupState;
 
     use super::super::evaluate::tests::{NOW_MS, seeing, set, state};
-    use super::super::{Condition, Thresholds, evaluate};
+    use super::super::{Thresholds, evaluate};
     use super::*;
     use crate::apply::apply;
     use crate::records::nodes::NodeId;
 
-    fn problem(since_ms: i64, reason: &str) -> Condition {
-        Condition::new(BackupState::SourceUnreachable, Some(since_ms), reason.to_owned())
+    fn problem(since_ms: i64, reason: &str) -> Problem {
+        Problem::new(BackupState::SourceUnreachable, Some(since_ms), reason.to_owned())
     }
 
     /// Runs one round with each command twice, since a command may be submitted again; returns the number of commands.
     fn round(state: &mut State, inputs: &AlertInputs, now_ms: i64) -> usize {
-        let troubles = evaluate(state, inputs, &Thresholds::default(), now_ms);
-        let commands = plan(state, inputs, &troubles, now_ms);
+        let problems = evaluate(state, inputs, &Thresholds::default(), now_ms);
+        let commands = plan(state, inputs, &problems, now_ms);
         for command in &commands {
             for _ in 0..2 {
                 assert!(!apply(state, command).is_refused(), "{command:?}");
@@ -201,8 +193,8 @@ mod tests {
         let mut state = state();
         state.replica_sets = Default::default();
         let name = set().deployment().clone();
-        let unreached = |conditions: Vec<Condition>| AlertInputs {
-            unreached: [(name.clone(), conditions)].into(),
+        let unreached = |problems: Vec<Problem>| AlertInputs {
+            unreached: [(name.clone(), problems)].into(),
             ..AlertInputs::default()
         };
         assert_eq!(

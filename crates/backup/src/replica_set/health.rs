@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use headwater_cluster::alerts::Condition;
+use headwater_cluster::alerts::Problem;
 use headwater_cluster::times::rfc3339;
 use headwater_model::{BackupState, Optime};
 use headwater_protocol::admin::{Health, TroubleView};
@@ -42,11 +42,11 @@ pub struct HealthInputs<'a> {
     /// The host of that agent; empty if it is not known.
     pub host: &'a str,
     /// The conditions that the store causes.
-    pub of_store: Vec<Condition>,
+    pub of_store: Vec<Problem>,
     /// Why work fails, and for how long it has.
     pub trouble: Option<(Duration, String)>,
     /// The conditions whose alerts are open. They count only until an agent has reported.
-    pub open: Vec<Condition>,
+    pub open: Vec<Problem>,
     /// The lag from which an alert opens, in seconds.
     pub behind_s: u64,
 }
@@ -84,7 +84,7 @@ impl HealthInputs<'_> {
     }
 
     /// What keeps an active backup from being protected, except damage.
-    pub fn conditions(&self) -> Vec<Condition> {
+    pub fn problems(&self) -> Vec<Problem> {
         let mut found = self.of_store.clone();
         // Work fails, and the backup falls behind, for the store's reason.
         let is_store_well = found.is_empty();
@@ -93,7 +93,7 @@ impl HealthInputs<'_> {
             .as_ref()
             .filter(|(span, _)| is_store_well && *span >= HINDERED_FOR)
         {
-            found.push(Condition::hindered(self.ago_ms(*span), text.clone()));
+            found.push(Problem::hindered(self.ago_ms(*span), text.clone()));
         }
         if self.report.received.is_none() && self.silence(self.owned) < FOUND_WITHIN {
             // No agent has reported yet whether the conditions that were known before this daemon started still hold.
@@ -116,13 +116,13 @@ impl HealthInputs<'_> {
             };
             let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
-            found.push(Condition::new(BackupState::Behind, since_ms, reason));
+            found.push(Problem::new(BackupState::Behind, since_ms, reason));
         }
         found
     }
 
     /// What keeps an agent from reading the source.
-    fn of_source(&self) -> Option<Condition> {
+    fn of_source(&self) -> Option<Problem> {
         let report = self.report;
         // Before the first report of an agent, the silence counts from the start of this daemon, or from the start of
         // an alert that is open.
@@ -136,12 +136,12 @@ impl HealthInputs<'_> {
             return Some(no_agent(self.host, known_ms.unwrap_or(self.ms(heard))));
         }
         let fault_ms = report.fault_since.map(|since| self.ms(since));
-        if let Some(condition) = report.fault.as_ref().and_then(|fault| of_fault(fault, fault_ms)) {
-            return Some(condition);
+        if let Some(problem) = report.fault.as_ref().and_then(|fault| of_fault(fault, fault_ms)) {
+            return Some(problem);
         }
         if let Some(heard) = report.source_heard.filter(|heard| self.silence(*heard) >= SILENT) {
             let reason = "the source does not answer: check that it runs and that the agent can reach it".to_owned();
-            return Some(Condition::new(
+            return Some(Problem::new(
                 BackupState::SourceUnreachable,
                 Some(self.ms(heard)),
                 reason,
@@ -153,7 +153,7 @@ impl HealthInputs<'_> {
              back and are not backed up: start the members that are down",
             rfc3339(since_ms)
         );
-        Some(Condition::new(
+        Some(Problem::new(
             BackupState::NoMajority,
             Some(since_ms.min(self.now_ms)),
             reason,
@@ -162,57 +162,54 @@ impl HealthInputs<'_> {
 }
 
 /// The condition that no agent reports.
-pub fn no_agent(host: &str, since_ms: i64) -> Condition {
+pub fn no_agent(host: &str, since_ms: i64) -> Problem {
     let since = rfc3339(since_ms);
     let reason = match host {
         "" => format!("no agent has reported since {since}: start one with `headwater agent`"),
         host => format!("the agent on {host} has not reported since {since}: start it, or another one"),
     };
-    Condition::new(BackupState::NoAgent, Some(since_ms), reason)
+    Problem::new(BackupState::NoAgent, Some(since_ms), reason)
 }
 
 /// The condition for a fault that an agent reported. A lost oplog is none, since a new initial sync begins by itself.
-pub fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Condition> {
+pub fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Problem> {
     let state = match fault {
         StreamFault::OplogLost { .. } => return None,
         StreamFault::Unreachable { .. } => BackupState::SourceUnreachable,
         StreamFault::Refused { .. } => BackupState::SourceRefuses,
     };
-    Some(Condition::new(state, since_ms, fault.to_string()))
+    Some(Problem::new(state, since_ms, fault.to_string()))
 }
 
 /// Makes one state of all conditions: the worst one.
-pub fn of(mut conditions: Vec<Condition>, is_complete: bool, now_ms: i64) -> Health {
-    conditions.sort();
-    conditions.dedup();
+pub fn of(mut problems: Vec<Problem>, is_complete: bool, now_ms: i64) -> Health {
+    problems.sort_by(Problem::by_severity);
+    problems.dedup();
     let well = if is_complete {
         BackupState::Protected
     } else {
         BackupState::Copying
     };
     Health {
-        state: conditions.first().map_or(well, |worst| worst.state),
-        troubles: views(conditions, now_ms),
+        state: problems.first().map_or(well, |worst| worst.state),
+        troubles: views(problems, now_ms),
     }
 }
 
 /// Conditions in the form in which other daemons and users get them.
-pub fn views(conditions: Vec<Condition>, now_ms: i64) -> Vec<TroubleView> {
-    conditions
-        .into_iter()
-        .map(|condition| view(condition, now_ms))
-        .collect()
+pub fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<TroubleView> {
+    problems.into_iter().map(|problem| view(problem, now_ms)).collect()
 }
 
-fn view(condition: Condition, now_ms: i64) -> TroubleView {
+fn view(problem: Problem, now_ms: i64) -> TroubleView {
     TroubleView {
-        state: condition.state,
-        kind: condition.kind,
-        since: condition.since_ms.map(rfc3339),
-        lasts_seconds: condition
+        state: problem.state,
+        kind: problem.kind.into(),
+        since: problem.since_ms.map(rfc3339),
+        lasts_seconds: problem
             .since_ms
             .and_then(|since_ms| u64::try_from((now_ms - since_ms) / 1000).ok()),
-        reason: condition.reason,
+        reason: problem.reason,
     }
 }
 
@@ -220,12 +217,12 @@ fn view(condition: Condition, now_ms: i64) -> TroubleView {
 const CLOCKS_AGREE_MS: i64 = 5_000;
 
 /// Conditions that another daemon reported.
-pub fn conditions(views: &[TroubleView], now_ms: i64) -> Vec<Condition> {
-    views.iter().map(|view| condition(view, now_ms)).collect()
+pub fn problems(views: &[TroubleView], now_ms: i64) -> Vec<Problem> {
+    views.iter().map(|view| problem(view, now_ms)).collect()
 }
 
 /// One condition that another daemon reported. If the clocks of the two nodes differ, its duration counts and not its `since`.
-fn condition(view: &TroubleView, now_ms: i64) -> Condition {
+fn problem(view: &TroubleView, now_ms: i64) -> Problem {
     let reported: Option<jiff::Timestamp> = view.since.as_ref().and_then(|since| since.parse().ok());
     let lasts_ms = view
         .lasts_seconds
@@ -234,11 +231,9 @@ fn condition(view: &TroubleView, now_ms: i64) -> Condition {
         (Some(reported), Some(lasts)) if (now_ms - lasts - reported).abs() > CLOCKS_AGREE_MS => Some(now_ms - lasts),
         (reported, _) => reported,
     };
-    Condition {
-        state: view.state,
-        kind: view.kind.clone(),
-        since_ms,
-        reason: view.reason.clone(),
+    Problem {
+        kind: view.kind.as_str().into(),
+        ..Problem::new(view.state, since_ms, view.reason.clone())
     }
 }
 
@@ -288,8 +283,8 @@ mod tests {
     }
 
     fn states(facts: &HealthInputs<'_>) -> Vec<BackupState> {
-        let found = facts.conditions().into_iter();
-        found.map(|condition| condition.state).collect()
+        let found = facts.problems().into_iter();
+        found.map(|problem| problem.state).collect()
     }
 
     #[test]
@@ -326,7 +321,7 @@ mod tests {
             detail: "authentication failed.".to_owned(),
             cure: "check the password".to_owned(),
         });
-        let found = facts(now, &silent).conditions();
+        let found = facts(now, &silent).problems();
         assert_eq!(
             found[0].reason,
             "source refuses: authentication failed; check the password"
@@ -345,14 +340,14 @@ mod tests {
             open: vec![known.clone()],
             ..facts(now, &unheard)
         };
-        assert_eq!(restarted(1).conditions(), std::slice::from_ref(&known));
-        assert_eq!(restarted(10).conditions()[0].since_ms, known.since_ms);
+        assert_eq!(restarted(1).problems(), std::slice::from_ref(&known));
+        assert_eq!(restarted(10).problems()[0].since_ms, known.since_ms);
         let heard = report(now, 0);
         let back = HealthInputs {
             open: vec![known.clone()],
             ..facts(now, &heard)
         };
-        assert_eq!(back.conditions(), []);
+        assert_eq!(back.problems(), []);
     }
 
     #[test]
@@ -379,7 +374,7 @@ mod tests {
         assert_eq!(states(&failing(59)), []);
         assert_eq!(states(&failing(60)), [BackupState::Behind]);
         let full = HealthInputs {
-            of_store: vec![Condition::new(BackupState::StoreFull, None, String::new())],
+            of_store: vec![Problem::new(BackupState::StoreFull, None, String::new())],
             ..failing(60)
         };
         assert_eq!(states(&full), [BackupState::StoreFull]);
@@ -387,17 +382,17 @@ mod tests {
 
     #[test]
     fn the_worst_is_shown_and_all_are_listed() {
-        let new = |state| Condition::new(state, None, String::new());
-        let of = |conditions, is_complete| super::of(conditions, is_complete, NOW_MS);
+        let new = |state| Problem::new(state, None, String::new());
+        let of = |problems, is_complete| super::of(problems, is_complete, NOW_MS);
         assert_eq!(of(vec![], true).state, BackupState::Protected);
         assert_eq!(of(vec![], false).state, BackupState::Copying);
         let health = of(vec![new(BackupState::Behind), new(BackupState::Damaged)], true);
         assert_eq!((health.state, health.troubles.len()), (BackupState::Damaged, 2));
         let known = no_agent("db1", NOW_MS - 60_000);
         let reported = view(known.clone(), NOW_MS);
-        assert_eq!(condition(&reported, NOW_MS + 1000), known);
+        assert_eq!(problem(&reported, NOW_MS + 1000), known);
         // The clock of this daemon is two hours ahead of that of the daemon that reported the condition.
         let here_ms = NOW_MS + 7_200_000;
-        assert_eq!(condition(&reported, here_ms).since_ms, Some(here_ms - 60_000));
+        assert_eq!(problem(&reported, here_ms).since_ms, Some(here_ms - 60_000));
     }
 }

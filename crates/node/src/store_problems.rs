@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_cluster::Level;
-use headwater_cluster::alerts::Condition;
+use headwater_cluster::alerts::Problem;
 use headwater_model::BackupState;
 use headwater_store::health::StoreTrouble;
 use tokio::time::Instant;
@@ -15,15 +15,15 @@ pub const EMPTIED: &str = "the store has lost the objects of this cluster: check
                            program or lifecycle rule deletes objects there";
 
 /// The conditions that the store causes. `emptied`: since when it has neither this cluster's claim nor its catalogs.
-pub fn conditions(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Condition> {
+pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
     let now_ms = ctx.now_ms();
     let ago_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
     let trouble = ctx.store_health.trouble().map(|(span, trouble)| {
         let (state, reason) = described(trouble, ctx.control.state().level);
-        Condition::problem(state, ago_ms(span), reason)
+        Problem::general(state, ago_ms(span), reason)
     });
     let emptied =
-        emptied.map(|since| Condition::problem(BackupState::Damaged, ago_ms(since.elapsed()), EMPTIED.to_owned()));
+        emptied.map(|since| Problem::general(BackupState::Damaged, ago_ms(since.elapsed()), EMPTIED.to_owned()));
     trouble.into_iter().chain(emptied).collect()
 }
 
